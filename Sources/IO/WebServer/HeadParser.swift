@@ -7,6 +7,8 @@ struct HeadParser {
     /// The number of bytes already searched for the end of the header.
     private var searchedBytes = 0
 
+    private static let tlsHandshakeRecord: UInt8 = 22
+
     init(_ limits: ServerLimits) { self.limits = limits }
 
     /// Returns the request head at the start of `bytes` and its length in bytes, or nil if the head is incomplete.
@@ -15,6 +17,8 @@ struct HeadParser {
         let start = bytes.firstIndex { $0 != UInt8(ascii: "\r") && $0 != UInt8(ascii: "\n") } ?? bytes.endIndex
         guard start - bytes.startIndex <= 16 else { throw .malformed("too many empty lines before the request line") }
         let text = bytes[start...]
+        // A TLS client would otherwise wait for its handshake until the header timeout.
+        guard text.first != Self.tlsHandshakeRecord else { throw .malformed("this port does not use TLS; use http://") }
         guard let end = indexOfHeadTerminator(in: text, startingAt: max(start, bytes.startIndex + searchedBytes)) else {
             guard !Self.hasEmptyLine(text[max(start, bytes.startIndex + searchedBytes)...]) else {
                 throw .malformed("lines must end with CRLF")

@@ -9,7 +9,7 @@ import sys
 
 import proxies
 import pytest
-from machines import PROJECT, wait_until
+from machines import BINARY, PROJECT, wait_until
 from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
 
@@ -162,4 +162,12 @@ for id in ("../export", "x/../../cluster"):
         check=False,
         env={**os.environ, "SSL_CERT_FILE": str(tls.directory / "certificate.pem"), "PYTHONPATH": str(PROJECT / "Sources/Clients/python")},
     )
+    assert result.stdout == "42\n", result.stderr
+
+
+def test_command_line_works_behind_login_and_path_prefix(cluster):
+    tls = cluster.proxies["tls"]
+    command = [BINARY, "submit", "echo", "42", "--result", "--node", f"https://{proxies.LOGIN}@127.0.0.1:{tls.port}/apus/"]
+    environment = {**os.environ, "SSL_CERT_FILE": str(tls.directory / "certificate.pem")}
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=environment)
     assert result.stdout == "42\n", result.stderr

@@ -49,6 +49,10 @@ struct RequestReader {
         }
     }
 
+    @Test func tlsHandshakeIsRejectedAtItsFirstByte() {
+        #expect(Self.fault("\u{16}") == .malformed("this port does not use TLS; use http://"))
+    }
+
     /// Two programs could choose different Host headers (RFC 9112, section 3.2). A request without a Host header is
     /// accepted.
     @Test func duplicateHostHeaderIsRejected() throws {

@@ -51,18 +51,27 @@ struct ClientOptions: ParsableArguments {
 
     private static func makeLocalClusterClient() throws -> ClusterClient {
         // Stopped nodes are skipped, because another cluster may now be using their ports.
-        let running = try LocalClusterDirectory().requireState().nodes.filter { $0.process?.isAlive == true }
+        let running = try requireLocalCluster().nodes.filter { $0.process?.isAlive == true }
         return ClusterClient(nodes: running.map(\.url))
     }
 
+    private static func requireLocalCluster() throws -> LocalClusterState {
+        try LocalClusterDirectory().requireState(
+            advice: "pass a node's URL with --node or in APUS_URL, or start a local cluster with")
+    }
+
+    /// The local cluster, or nil if the command connects to a URL.
+    func localCluster() throws -> LocalClusterState? { isLocal ? try Self.requireLocalCluster() : nil }
+
     var isLocal: Bool { node == nil && (ProcessInfo.processInfo.environment["APUS_URL"] ?? "").isEmpty }
 
-    /// Validates a node URL, adds `http://` if the scheme is missing, and removes a trailing slash.
+    /// Validates a node URL, adds `http://` if the scheme is missing, and removes a trailing slash. A path is the prefix
+    /// under which a reverse proxy serves the API.
     static func parseNodeURL(_ text: String) throws -> String {
         let url = text.contains("://") ? text : "http://" + text
         guard let parts = URLComponents(string: url), parts.scheme == "http" || parts.scheme == "https",
-            let host = parts.host, !host.isEmpty, parts.path.isEmpty || parts.path == "/", parts.query == nil
+            let host = parts.host, !host.isEmpty, parts.query == nil, parts.fragment == nil
         else { throw CommandFailure("`\(text)` is not a valid node URL; expected http://HOST:PORT", code: 2) }
-        return url.hasSuffix("/") ? String(url.dropLast()) : url
+        return url.replacing(/\/+$/, with: "")
     }
 }

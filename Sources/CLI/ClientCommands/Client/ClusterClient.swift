@@ -16,7 +16,7 @@ struct ClusterClient: Sendable {
         var url: String
     }
 
-    /// The URLs (`http://HOST:PORT`) of all nodes that this client may contact.
+    /// The URLs (`http://HOST:PORT`, with an optional path prefix) of all nodes that this client may contact.
     let nodes: [String]
 
     /// How long to wait for a node when there is an alternative: the response of another node, or a later attempt.
@@ -107,13 +107,26 @@ struct ClusterClient: Sendable {
                 throw TransportError("cannot connect to \(nodeURL)", mayHaveArrived: false)
             case .insecure(let reason):
                 var transportError = TransportError(
-                    "TLS connection to \(nodeURL) failed: \(reason); to trust a private certificate authority, set SSL_CERT_FILE",
+                    "TLS connection to \(nodeURL) failed: \(reason)\(advice(forTLSFailure: reason))",
                     mayHaveArrived: false)
                 transportError.failure.isTLSFailure = true
                 throw transportError
             case .broken(let reason):
                 throw TransportError("the request to \(nodeURL) failed: \(reason)", mayHaveArrived: true)
             }
+        }
+    }
+
+    /// libcurl has one error code for all certificate problems, so only its message tells them apart.
+    private static func advice(forTLSFailure reason: String) -> String {
+        if reason.contains("subject name") {
+            "; use a host that the certificate lists, or issue a certificate that lists this one"
+        } else if reason.contains("wrong version number") {
+            "; if the node has no certificate, use http://"
+        } else if reason.contains(/self.signed|issuer/) {
+            "; to trust a private certificate authority, set SSL_CERT_FILE"
+        } else {
+            ""
         }
     }
 

@@ -72,9 +72,9 @@ package struct LocalClusterDirectory: Sendable {
     }
 
     /// Reads the state file, and throws if there is no local cluster.
-    func requireState() throws -> LocalClusterState {
+    func requireState(advice: String = "start one with") throws -> LocalClusterState {
         guard let state = try loadState(), !state.nodes.isEmpty else {
-            throw CommandFailure("no local cluster in \(path); start one with `\(programName) up 3`", code: 2)
+            throw CommandFailure("no local cluster in \(path); \(advice) `\(programName) up 3`", code: 2)
         }
         return state
     }

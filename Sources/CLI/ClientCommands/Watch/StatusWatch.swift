@@ -21,7 +21,7 @@ struct StatusWatch {
         defer { for task in tasks { task.cancel() } }
         var page = StatusPage()
         for await _ in refreshTrigger.refreshes {
-            let local = options.isLocal ? try LocalClusterDirectory().requireState() : nil
+            let local = try options.localCluster()
             // Dropped: the error from fetching the queues, because the next refresh fetches them again.
             async let queues = try? client.fetchDocument(at: StatusReport.queuesPath, as: QueuesDocument.self)
             // Dropped: the request error, because the report then shows that no node responded.

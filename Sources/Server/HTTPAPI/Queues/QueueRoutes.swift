@@ -174,8 +174,7 @@ extension Schemas {
                 in: 1...Int(UInt32.max), description: "Maximum number of running tasks across the cluster."),
             "per_key": [
                 "type": ["object", "null"], "additionalProperties": false, "minProperties": 1,
-                "description":
-                    "Limits for each `fairness_key`. They can be added or removed only while the queue has no unfinished tasks.",
+                "description": "Limits for each `fairness_key`.",
                 "properties": [
                     "concurrency": integerSchema(
                         in: 1...Int(UInt32.max), description: "Maximum number of running tasks per key."),

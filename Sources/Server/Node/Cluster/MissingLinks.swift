@@ -99,7 +99,8 @@ extension LinkEnd {
     fileprivate var remedy: String? {
         switch self {
         case .refused(.versions): "upgrade the older node"
-        case .refused(.clusterName), .refused(.cluster): "give each cluster a distinct --cluster name"
+        case .refused(.clusterName): "give all nodes of a cluster the same --cluster name, and only their own addresses"
+        case .refused(.cluster): ClusterWarningBuilder.adviceForClustersOfOneName
         case .refused(.wrongNode), .refused(.itself): "give each node its own --name and --advertise address"
         default: nil
         }

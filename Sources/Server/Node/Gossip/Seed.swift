@@ -55,6 +55,13 @@ extension NodeContext {
         return seeds.indices.filter { $0 != own && living.isDisjoint(with: seeds[$0].addresses) }.map { seeds[$0] }
     }
 
+    /// A possible reason why this node finds no cluster, unless its seeds show that all nodes are on this machine.
+    var loopbackAdvice: String? {
+        guard profile.gossip.isLoopback, seeds.isEmpty || !seeds.allSatisfy(\.name.isLoopback) else { return nil }
+        return "other machines cannot reach its loopback address \(profile.gossip), so if the cluster spans machines, "
+            + "set --peer to this machine's address"
+    }
+
     /// Why the seeds have not formed a cluster yet, or nil if there are no seeds. Must be read on the event loop.
     var seedBlocker: String? {
         guard let first = seeds.first else { return nil }

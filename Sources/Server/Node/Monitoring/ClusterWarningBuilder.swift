@@ -86,13 +86,18 @@ struct ClusterWarningBuilder: Sendable {
         }
     }
 
+    /// The usual cause is that each node first started without seeds or Redis, and so created a cluster of its own.
+    static let adviceForClustersOfOneName =
+        "clusters never merge, so to move a node to another cluster, back up any tasks that you need and restart it "
+        + "with an empty data directory; to keep both clusters, give each a distinct --cluster name"
+
     private func warningsAboutNodesOfOtherClusters() async -> [String] {
         let foreignNodes = await node.membership.foreignNodes
         guard !foreignNodes.isEmpty else { return [] }
         let names = foreignNodes.map { "\($0.name) at \($0.address)" }.joined(separator: ", ")
         return [
             "\(node.name) is ignoring messages from a different cluster that is also named \(node.configuration.cluster) "
-                + "(\(names)); give each cluster a distinct --cluster name"
+                + "(\(names)); \(Self.adviceForClustersOfOneName)"
         ]
     }
 

@@ -71,7 +71,7 @@ extension OwnedQueue {
         guard let voters else {
             let blocker = node.registryActor.onLoop { $0.discoveryBlocker }
             return "\(node.name) has not joined a cluster yet and is looking for one through its seeds or Redis"
-                + (blocker.map { "; \($0)" } ?? "")
+                + [blocker, node.loopbackAdvice].compactMap(\.self).map { "; \($0)" }.joined()
         }
         if voters.available.count < voters.needed { return noQuorumMessage(for: voters) }
         if node.views.onLoop({ $0.agreement.coldStartUntil != nil }), !voters.missing.isEmpty {

@@ -94,5 +94,5 @@ extension NodeContext {
 
 extension Address {
     /// Whether the host is a loopback address or `localhost`. Other host names are not resolved.
-    fileprivate var isLoopback: Bool { host == "::1" || host.hasPrefix("127.") || host == "localhost" }
+    var isLoopback: Bool { host == "::1" || host.hasPrefix("127.") || host == "localhost" }
 }

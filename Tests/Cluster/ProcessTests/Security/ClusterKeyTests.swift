@@ -206,6 +206,7 @@ extension ProcessTests {
             #expect(try await Binary.run(submit, home: home.path).code == 0)
             let other = try await Binary.run(submit, home: supervisor.directory + "/other")
             #expect(other.code != 0 && other.output.contains("requires an API token"), "\(other.output)")
+            #expect(other.output.contains("APUS_CLUSTER_KEY"), "the error must say how to create the first token")
             let port = try #require(state.redis).port
             let isRejected = try await pollUntil(within: .seconds(30), every: .milliseconds(20)) {
                 sendRedisCommand(port: port, "KEYS *")?.hasPrefix("-NOAUTH") == true

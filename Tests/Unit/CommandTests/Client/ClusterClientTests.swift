@@ -97,7 +97,7 @@ struct ClusterClientTests {
     @Test(arguments: [
         ("http://a:1", "http://a:1"), ("http://a:1/", "http://a:1"), ("a.example:1", "http://a.example:1"),
         ("127.0.0.1:8000", "http://127.0.0.1:8000"), ("https://a", "https://a"), ("ftp://a", nil), ("http://", nil),
-        ("http://a/b", nil), ("http://a?b", nil),
+        ("http://a/b", "http://a/b"), ("a/b/c//", "http://a/b/c"), ("http://a?b", nil), ("http://a/#b", nil),
     ])
     func nodeAddressIsNormalizedOrRejected(text: String, url: String?) {
         #expect((try? ClientOptions.parseNodeURL(text)) == url)

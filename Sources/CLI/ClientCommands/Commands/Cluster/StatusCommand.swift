@@ -41,7 +41,7 @@ struct StatusCommand: AsyncParsableCommand {
 
     @discardableResult
     private func printStatusAndReturnExitCode() async throws -> Int32 {
-        let local = client.isLocal ? try LocalClusterDirectory().requireState() : nil
+        let local = try client.localCluster()
         let nodes = try client.makeClient()
         if json {
             guard let response = try await Self.fetchClusterResponse(using: nodes) else {
