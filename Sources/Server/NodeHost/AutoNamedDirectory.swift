@@ -77,9 +77,10 @@ package struct AutoNamedDirectory {
 }
 
 extension NodeConfiguration {
-    /// Determines the final name and data directory. Returns the directory lock for `--name auto`, and nil for a node
-    /// with an explicit name.
+    /// Determines the final name and data directory. Returns the directory lock for `--name auto`, and nil for any
+    /// other name.
     package mutating func resolveNameAndDirectory(warnings: inout [String]) throws -> DirectoryLock? {
+        if name.rawValue == HostNodeName.keyword { name = try HostNodeName.resolve(dataDirectory: dataDirectory) }
         guard name.rawValue == AutoNamedDirectory.automatic else {
             // If the data directory has a subdirectory with this node's name and data, use that subdirectory. This
             // happens when a node first ran with `--name auto` and is now started with the generated name.

@@ -30,8 +30,8 @@ struct ClusterFlags: SettingFlags {
     @Option(
         help: ArgumentHelp(
             """
-            Node name, which must be unique in the cluster and stay the same across restarts. `auto` generates a \
-            name and saves it in the data directory. (default: node-1)
+            Node name, which must be unique in the cluster and stay the same across restarts. `hostname` uses the \
+            machine's name, and `auto` generates one; the data directory keeps either. (default: node-1)
             """, valueName: "name"))
     var name: String?
 

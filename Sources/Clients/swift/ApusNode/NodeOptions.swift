@@ -5,7 +5,7 @@ import Foundation
 /// The settings of an embedded node. They are a subset of the settings of `apus node`.
 public struct NodeOptions: Sendable {
     /// The node's name, matching `[a-z0-9][a-z0-9._-]*`. It must be unique in the cluster and stay the same across
-    /// restarts. With `auto`, the node generates a name, and stores it in its data directory.
+    /// restarts. `hostname` uses the machine's name, and `auto` generates one. The data directory keeps either.
     public var name = "node-1"
     /// The listen address of the HTTP API, which clients and workers use.
     public var http = "127.0.0.1:8000"

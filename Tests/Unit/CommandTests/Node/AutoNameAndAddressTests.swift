@@ -7,7 +7,7 @@ import Testing
 @testable import ApusNodeCommand
 @testable import ApusNodeHost
 
-/// `--name auto` and `--advertise auto`.
+/// `--name auto`, `--name hostname` and `--advertise auto`.
 @Suite struct AutoNameAndAddressTests {
     private let directory: TemporaryDirectory
 
@@ -62,6 +62,24 @@ import Testing
         #expect(
             settings.configuration.dataDirectory == directory.path + "/data/node-9"
                 && settings.configuration.workDirectory == settings.configuration.dataDirectory + "/work")
+    }
+
+    @Test(arguments: [
+        ("Queue-1.example.org", "queue-1"), ("q1", "q1"), ("localhost", nil), ("localhost.localdomain", nil),
+        ("10.0.0.1", nil), ("auto", nil), ("(none)", nil), ("", nil),
+    ])
+    func newNodeIsNamedAfterItsHost(hostName: String, name: String?) {
+        #expect(
+            (try? HostNodeName.resolve(dataDirectory: directory.path + "/data", hostName: hostName))?.rawValue == name)
+    }
+
+    @Test func storedNameTakesPrecedenceOverHostName() throws {
+        try writeIdentityFile(directory.path + "/data", "node-1")
+        let sources = SettingSources(flags: [.name: "hostname", .data: directory.path + "/data"])
+        var settings = try NodeSettings(sources, processors: 1)
+        var warnings: [String] = []
+        #expect(try settings.configuration.resolveNameAndDirectory(warnings: &warnings) == nil)
+        #expect(settings.configuration.name.rawValue == "node-1")
     }
 
     @Test func autoAdvertiseFindsNumericIPv4Address() throws {
