@@ -45,7 +45,9 @@ def run_first_job() -> None:
     started = time.monotonic()
     run("python3", "-m", "venv", "venv")
     os.environ["PATH"] = f"{os.getcwd()}/venv/bin:{os.environ['PATH']}"
-    run("pip", "install", "--no-index", *(wheel.name for wheel in pathlib.Path().glob("*.whl")))
+    install = re.search(r"\$ (pip install .*)", pathlib.Path("Installation.md").read_text())
+    assert install, "the installation guide has no pip command"
+    run("sh", "-c", f"{install[1]} --no-index")
     run("apus", "up", "3", expect="running without Redis")
     with subprocess.Popen(["python3", "-m", "apus", "worker", "hello", "--node", "http://127.0.0.1:8000", "http://127.0.0.1:8001"]) as worker:
         try:

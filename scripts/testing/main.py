@@ -171,8 +171,9 @@ def other_steps(tests: plan.Plan, groups: set[str]) -> list[Step]:
     if "second processes" in groups:
         steps += [plan.packages(install=tests.is_thorough), tests.browser_tests(), tests.python_tests(Tier.SECOND), *tests.python_versions()]
         steps += [tests.swift_interop(), tests.worker_conformance(), tests.field_tests(with_long=tests.is_thorough), tests.library_headers()]
+        steps.append(tests.production_guide())
     if "field" in groups:
-        steps += [plan.packages(install=False), tests.field_tests(with_long=True)]
+        steps += [plan.packages(install=False), tests.field_tests(with_long=True), tests.production_guide()]
     if "unit" in groups and tests.is_thorough and not tests.sanitizer:
         steps += [plan.sanitized_tests(tests, sanitizer) for sanitizer in plan.SANITIZED_TARGETS]
     return steps

@@ -20,6 +20,7 @@ VALKEY_PREFIX = pathlib.Path(".build/valkey").absolute()
 WORKER_CONFORMANCE = "Tests/Libraries/Python/test_worker_conformance.py"
 SWIFT_INTEROP = "Tests/Libraries/Python/test_swift_interop.py"
 DATA_RACES = "Tests/Libraries/Python/test_data_races.py"
+PRODUCTION_GUIDE = "Tests/Cluster/Field/test_production_guide.py"
 
 #: The names of steps that others depend on.
 DEBUG_BUILD = "debug build of apus"
@@ -153,11 +154,17 @@ class Plan:
 
     def field_tests(self, with_long: bool) -> Step:
         # `-rA` prints the output of passed tests, which has their measurements.
-        step = self._pytest_step("Field", ["-rA", "-m", "" if with_long else "not thorough", "Tests/Cluster/Field"], jobs=3)
+        markers = "" if with_long else "not thorough"
+        step = self._pytest_step("Field", ["-rA", "-m", markers, f"--ignore={PRODUCTION_GUIDE}", "Tests/Cluster/Field"], jobs=3)
         if os.geteuid() != 0:
             return unavailable(step, "root")
         # Container images are made from the Debian package.
         return dataclasses.replace(step, after=(*step.after, PACKAGES)) if with_long else step
+
+    def production_guide(self) -> Step:
+        """A step of its own, because it waits for the Debian package."""
+        step = self._pytest_step("Production guide", [PRODUCTION_GUIDE])
+        return dataclasses.replace(step, after=(*step.after, PACKAGES)) if os.geteuid() == 0 else unavailable(step, "root")
 
     def _pytest_step(
         self, name: str, arguments: list[str], tier: Tier = Tier.SECOND, jobs: int = 1, pytest: tuple[str, ...] = (PYTHON, "-m", "pytest")

@@ -14,9 +14,9 @@ import shutil
 import socket
 import subprocess
 
-from machines import BINARY, PROJECT, wait_until
+import manual
+from machines import BINARY, wait_until
 
-MANUAL = PROJECT / "Sources/Apus/Documentation.docc/Production.md"
 HOST = "queue.example.com"
 LOGIN = "apus:secret"
 
@@ -99,9 +99,7 @@ class Proxy:
 
 def documented_configs(language):
     """Returns the manual's code blocks in this language."""
-    found = re.findall(rf"^```{language}\n(.*?)^```$", MANUAL.read_text(), re.MULTILINE | re.DOTALL)
-    assert found, f"the manual has no {language}"
-    return found
+    return manual.blocks("Proxies", language)
 
 
 def adapt_config(text, nodes, port, tls_port=None, directory=None):

@@ -4,7 +4,7 @@ import Testing
 
 extension ProcessTests {
     @Suite(.secondTier) struct DocumentedCommands {
-        /// `APUS_TEST_PAGES=Tasks,Queues` runs only those pages.
+        /// `APUS_TEST_PAGES=Retries,Tasks` runs only those pages.
         @Test func commandsProduceDocumentedOutput() async throws {
             let selected = ProcessInfo.processInfo.environment["APUS_TEST_PAGES"]?.split(separator: ",")
             let pages = Manual.pages.filter { page in

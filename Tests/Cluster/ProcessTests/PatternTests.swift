@@ -159,18 +159,6 @@ extension ProcessTests {
             }
         }
 
-        @Test func manualExampleMatchesCodeInThisFile() throws {
-            func lines(_ text: some StringProtocol) -> [String] {
-                text.split(separator: "\n").map { $0.trimmingCharacters(in: .whitespaces) }.filter { !$0.isEmpty }
-            }
-            let sourceLines = Set(lines(try String(contentsOfFile: #filePath, encoding: .utf8)))
-            let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Swift.md")
-            let section = try #require(page.split(separator: "\n## ").first { $0.hasPrefix("Fan out and gather") })
-            let examples = section.matches(of: /```swift\n([^`]+)```/).flatMap { lines($0.output.1) }
-            #expect(!examples.isEmpty)
-            #expect(examples.filter { !sourceLines.contains($0) } == [])
-        }
-
         /// In a `TestCluster`, time passes only when the test advances it.
         @Test func advancingTestClockRunsDelayedTasksAndRetries() async throws {
             struct Flaky: TaskParameters {

@@ -10,10 +10,10 @@ import socket
 import subprocess
 import sys
 
+import manual
 from harness import free_port, start_session, until
 
 APPLICATIONS = pathlib.Path(__file__).resolve().with_name("sqs_frameworks")
-MANUAL = APPLICATIONS.parents[3] / "Sources/Apus/Documentation.docc/SQS.md"
 VICTIM, *SURVIVORS = "node-1", "node-2", "node-3"
 #: If the kill interrupts the response to a receive, its messages return only after this timeout, as on AWS.
 VISIBILITY_TIMEOUT_SECONDS = 30
@@ -69,7 +69,7 @@ class LoadBalancer:
         self.address = f"127.0.0.1:{free_port()}"
         self.admin_port = free_port()
         packaged = pathlib.Path("/etc/haproxy/haproxy.cfg").read_text()
-        [site] = re.findall(r"```haproxy\n(.*?)```", MANUAL.read_text(), re.DOTALL)
+        [site] = manual.blocks("SQS", "haproxy")
         site = re.sub(r"bind \S+", f"bind {self.address}", site)
         site = re.sub(r"(?<= )server (\S+) \S+", lambda match: f"server {match[1]} {sqs_addresses[match[1]]}", site)
         settings = f"global\n    maxconn 100\n    log stdout format raw daemon\n    stats socket 127.0.0.1:{self.admin_port} level admin\n"

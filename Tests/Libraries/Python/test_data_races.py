@@ -2,6 +2,9 @@
 
 `scripts/test --sanitize thread` runs it with a sanitized executable, which can be 30 times slower than a release build. Each client
 therefore waits for its tasks before it submits more, and a phase lasts until every client has made progress.
+
+The sanitizer does not check the memory accesses of C libraries. It also cannot see reference counts, so it may report a false race when one
+thread changes an array in place after another has dropped its copy.
 """
 
 import contextlib

@@ -11,13 +11,13 @@ import sys
 import threading
 import urllib.request
 
+import manual
 import pytest
 from harness import PROJECT, free_port, program_environment, start_session, until
 
 pytestmark = pytest.mark.thorough
 
 EXAMPLE = PROJECT / "Sources/Clients/swift/Examples/Shop"
-MANUAL = (PROJECT / "Sources/Apus/Documentation.docc/Security.md").read_text()
 TRAITS_TARGET = """
 package.dependencies += [
     .package(url: "https://github.com/apple/swift-crypto", from: "4.0.0"),
@@ -30,8 +30,8 @@ package.targets.append(.executableTarget(name: "TraitsProgram", dependencies: [
 """
 
 
-def manual_block(language, text):
-    (block,) = (block for block in re.findall(rf"```{language}\n(.*?)```", MANUAL, re.DOTALL) if text in block)
+def manual_block(page, language, text):
+    (block,) = (block for block in manual.blocks(page, language) if text in block)
     return block
 
 
@@ -49,13 +49,13 @@ def programs(tmp_path_factory):
     shutil.copytree(EXAMPLE, package, ignore=shutil.ignore_patterns(".build", "Package.resolved"))
     manifest, count = re.subn(
         r'\.package\(name: "apus".*\)',
-        manual_block("swift", "https://HOST/apus").strip().replace("https://HOST/apus", f"file://{repository}"),
+        manual_block("SwiftReference", "swift", "https://HOST/apus").strip().replace("https://HOST/apus", f"file://{repository}"),
         (package / "Package.swift").read_text(),
     )
     assert count == 1
     (package / "Package.swift").write_text(manifest + TRAITS_TARGET)
     shutil.copytree(PROJECT / "Tests/Support/TraitsProgram", package / "Sources/TraitsProgram")
-    (package / "Sources/TraitsProgram/Codec.swift").write_text(manual_block("swift", "func makeCodec"))
+    (package / "Sources/TraitsProgram/Codec.swift").write_text(manual_block("PayloadEncryption", "swift", "func makeCodec"))
     for product in ("Shop", "TraitsProgram"):
         command = [PROJECT / "scripts/packaging/swift-build", "--product", product, "-debug-info-format", "none", "--disable-index-store"]
         subprocess.run(command, cwd=package, check=True)
@@ -158,7 +158,7 @@ def test_killing_a_copy_under_load_loses_no_job(shops):
 
 def test_a_worker_is_a_service_reports_metrics_and_shares_a_cipher_with_python(programs, node):
     worker = start_session([f"{programs}/TraitsProgram"], env=os.environ | {"APUS_URL": node.url}, stdout=subprocess.PIPE, text=True)
-    source = f"""{manual_block("python", "def use_key")}
+    source = f"""{manual_block("PayloadEncryption", "python", "def use_key")}
 use_key(bytes([7]) * 32)
 client = apus.Client("{node.url}")
 client.call("PUT", "/api/apps/traits", {{"types": {{"shout": {{}}}}}})

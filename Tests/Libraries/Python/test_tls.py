@@ -14,14 +14,14 @@ import subprocess
 import threading
 import time
 
+import manual
 import pytest
-from harness import BINARY, PROJECT, Program, free_port, until
+from harness import BINARY, Program, free_port, until
 from pki import Authority
 
 pytestmark = pytest.mark.second_tier
 
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("APUS_") and name != "SSL_CERT_FILE"}
-SECURITY_MANUAL = (PROJECT / "Sources/Apus/Documentation.docc/Security.md").read_text()
 
 
 @pytest.fixture(scope="module")
@@ -183,6 +183,19 @@ def test_openssl_stays_usable_while_the_process_exits(start_https_node, authorit
     for expected_code, trust in [(2, {}), (0, {"SSL_CERT_FILE": str(authority.root)})]:
         code, output = run(BINARY, "status", "--node", node.url, LD_PRELOAD=str(probe), **trust)
         assert code == expected_code and "usable: 1" in output, output
+
+
+def test_the_cli_suggests_ssl_cert_file_only_if_it_would_help(start, start_https_node, authority):
+    secure = start_https_node(authority.pair(names="IP:127.0.0.1"), "--copies", "1")
+    for url, advice in [(secure.url.replace("127.0.0.1", "localhost"), "certificate lists"), (start().url.replace("http", "https"), "use http://")]:
+        code, output = run(BINARY, "status", "--node", url, SSL_CERT_FILE=str(authority.root))
+        assert code == 2 and advice in output and "SSL_CERT_FILE" not in output, output
+
+
+def test_the_cli_without_a_local_cluster_says_how_to_reach_another(tmp_path):
+    for command in ("status", "list"):
+        code, output = run(BINARY, command, APUS_HOME=str(tmp_path))
+        assert code == 2 and "--node" in output and "APUS_URL" in output, output
 
 
 def test_the_cli_and_the_library_trust_a_private_ca_via_ssl_cert_file(start_https_node, authority, tmp_path, monkeypatch):
@@ -395,7 +408,7 @@ def redis(tmp_path, processes, authority):
 
 def test_the_documented_redis_acl_allows_discovery_and_result_storage(start, redis, authority, tmp_path):
     port, redis_cli = redis(authority.pair(names="DNS:localhost"))
-    assert redis_cli("acl", "setuser", *re.search(r"(?m)^user (apus .*)", SECURITY_MANUAL)[1].split()) == "OK"
+    assert redis_cli("acl", "setuser", *re.search(r"(?m)^user (apus .*)", manual.page("SecurityReference"))[1].split()) == "OK"
     own = authority.pair()
     (tmp_path / "registry").write_text(f"rediss://apus:PASSWORD@localhost:{port}/2?ca={authority.root}&cert={own.certificate}&key={own.key}\n")
     first, second = (start("--registry", tmp_path / "registry") for _ in range(2))

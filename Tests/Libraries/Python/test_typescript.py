@@ -8,6 +8,7 @@ import signal
 import subprocess
 
 import apus
+import manual
 import pytest
 from harness import BINARY, PROJECT, start_session, until
 from npm_projects import ENVIRONMENT, NO_TOOLS_REASON, NODE, lacks_tools, make_project, run_tool
@@ -18,7 +19,7 @@ from test_tls import Node as TLSNode
 
 pytestmark = pytest.mark.second_tier
 
-GUIDE = (PROJECT / "Sources/Apus/Documentation.docc/TypeScript.md").read_text()
+GUIDE = manual.page("TypeScript")
 
 
 @pytest.fixture(scope="module")

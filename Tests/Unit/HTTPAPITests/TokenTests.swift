@@ -82,7 +82,7 @@ import Testing
     }
 
     @Test func theManualListsEveryScopeAndPublicRoute() throws {
-        let sections = try readManualPage("Security.md").split(separator: "\n## ")
+        let sections = try readManualPage("Reference/SecurityReference.md").split(separator: "\n## ")
         let section = try #require(sections.first { $0.hasPrefix("Scopes\n") })
         let rows = section.matches(of: /(?m)^\| `(\w+)` \|.*\| `([A-Z]+ \/[^`]*)` \|$/)
         #expect(rows.map { String($0.output.1) }.sorted() == TokenScopes.all.names.sorted())
@@ -94,13 +94,14 @@ import Testing
     }
 
     @Test func theManualListsEveryResourceAndAlert() throws {
-        let paragraphs = try readManualPage("HTTP.md").split(separator: "\n\n")
+        let paragraphs = try readManualPage("Reference/HTTP.md").split(separator: "\n\n")
         let table = try #require(paragraphs.first { $0.hasPrefix("| Resource | Paths |") })
         let documented = table.matches(of: /`\/api\/([^`]+)`/).map { String($0.output.1) }
         let current = Route.all.filter { $0.replacedBy == nil && $0.path.hasPrefix("/api/") }
         #expect(Set(documented) == Set(current.map { String($0.path.split(separator: "/")[1]) }))
 
-        let alerts = try readManualPage("Troubleshooting.md").matches(of: /Alert `(\w+)`:/).map { String($0.output.1) }
+        let troubleshooting = try readManualPage("Operations/Troubleshooting.md")
+        let alerts = troubleshooting.matches(of: /Alert `(\w+)`:/).map { String($0.output.1) }
         #expect(alerts.sorted() == ClusterAlert.Name.allCases.map(\.rawValue).sorted())
     }
 

@@ -64,7 +64,7 @@ import Testing
         }
     }
 
-    /// The commands are those of the ACL in Security.md.
+    /// The commands are those of the ACL in SecurityReference.md.
     @Test func resultsAreSpreadOverTheShardsIfTheACLAllowsIt() async throws {
         let commands = "-@all +get +set +mget +del +exists +pttl +pexpire +sadd +srem +smembers +eval +evalsha"
         try await withCluster(of: 2, hasTwoShards: true) { servers in

@@ -5,7 +5,7 @@ import ApusTaskLedger
 import DequeModule
 import Synchronization
 
-/// Records this node's metrics history and task archive. See the manual's `Monitoring.md`.
+/// Records this node's metrics history and task archive. See the manual's `MonitoringReference.md`.
 ///
 /// Data derived from ledger entries is buffered until the entries commit, and is discarded if the replica is replaced
 /// first.

@@ -4,7 +4,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Builds this node's Prometheus metrics. A test checks that they match the table in the manual's `Monitoring.md`.
+/// Builds this node's Prometheus metrics. A test checks that they match the manual's `Metrics.md`.
 struct MetricsBuilder: Sendable {
     let node: NodeContext
 

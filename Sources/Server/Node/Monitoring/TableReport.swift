@@ -3,7 +3,7 @@ import ApusSecurity
 import ApusViews
 
 /// Statistics for the node's size-limited internal tables, which can fill up through clients, peers or long uptime. The
-/// manual's `Monitoring.md` describes the tables.
+/// manual's `Metrics.md` describes the tables.
 struct TableReport {
     /// All tables, sorted by name.
     let tables: [TableStats]

@@ -20,7 +20,7 @@ public import Logging
 /// | Any other status | Fails permanently |
 ///
 /// After a 202, the worker holds the lease for the receiver until the task times out. Such leases do not count toward
-/// `HandlerLimits.concurrentEndpointRequests`. The worker follows the shutdown protocol in Workers.md.
+/// `HandlerLimits.concurrentEndpointRequests`. The worker follows the shutdown protocol in WorkerProtocol.md.
 public actor EndpointWorker {
     private let service: any ClusterService
     private let client: OutboundHTTP

@@ -15,12 +15,15 @@ enum Binary {
         {
             return configured
         }
-        // The executable is in the same directory as the test bundle, regardless of which tool loaded the bundle.
+        return try testBuildDirectory() + "/apus"
+    }
+
+    /// The directory of the test bundle and the products that were built with it, regardless of which tool loaded the bundle.
+    static func testBuildDirectory() throws -> String {
         let bundlePaths = [CommandLine.arguments[0]] + CommandLine.arguments.filter { $0.hasSuffix(".xctest") }
         for bundlePath in bundlePaths {
             let directory = URL(filePath: bundlePath).deletingLastPathComponent()
-            let candidate = directory.appending(path: "apus").path
-            if FileManager.default.isExecutableFile(atPath: candidate) { return candidate }
+            if FileManager.default.isExecutableFile(atPath: directory.path + "/apus") { return directory.path }
         }
         throw HarnessError("no apus binary next to \(bundlePaths): build it, or set APUS_TEST_BINARY")
     }

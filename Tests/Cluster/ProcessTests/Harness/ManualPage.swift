@@ -6,9 +6,11 @@ import Foundation
 /// | --- | --- |
 /// | a `console` block | runs each command after `$ `, which continues after `\` and while a single quote is open |
 /// | `echo $?` and a number | expects that exit code from the previous command |
-/// | a block whose first line is `# receiver.py` or `// receiver.mjs` | writes that file |
+/// | a block whose first line is `# shop/tasks.py` | writes that file |
+/// | a `swift` block | compiles and runs it, and expects the text of each `// Prints "TEXT"` comment |
 /// | a `text` block | ignores it |
 /// | an `nginx`, `haproxy` or `vcl` block | leaves it to `Tests/Cluster/Field` |
+/// | `<!-- tested by: FILE -->` or `<!-- on: MACHINE -->` before a block | leaves it to that test, or to `test_production_guide.py` |
 /// | `<!-- not run: REASON -->` before a block | skips the block |
 /// | `<!-- background -->` before a block | keeps its last command running until the page ends |
 struct ManualPage {
@@ -18,6 +20,8 @@ struct ManualPage {
         var command: String
         var output = ""
         var runsInBackground = false
+        /// Whether the command is an example program, whose lines must appear exactly and in order.
+        var isProgram: Bool { command.contains(/^python3 \w+\.py$|^swift-example/) }
     }
 
     private(set) var steps: [Step] = []
@@ -39,7 +43,7 @@ struct ManualPage {
                 (block, reason, runsInBackground) = (nil, nil, false)
             } else if line.hasPrefix("```") {
                 block = Block(start: index + 2, language: line.dropFirst(3))
-            } else if let match = line.wholeMatch(of: /<!-- not run: (.+) -->/) {
+            } else if let match = line.wholeMatch(of: /<!-- (?:not run: |(?=tested by: |on: ))(.+) -->/) {
                 reason = match.output.1
             } else if line == "<!-- background -->" {
                 runsInBackground = true
@@ -54,9 +58,17 @@ struct ManualPage {
     }
 
     private mutating func addSteps(_ block: Block) throws {
-        if let name = block.lines.first?.wholeMatch(of: /(?:#|\/\/) ([a-z_-]+\.[a-z]+)/)?.output.1 {
-            let content = block.lines.joined(separator: "\n")
-            steps.append(Step(line: block.start, command: "cat >\(name) <<'END OF FILE'\n\(content)\nEND OF FILE"))
+        if let name = block.lines.first?.wholeMatch(of: /# ([a-z_\/-]+\.[a-z]+)/)?.output.1 {
+            addFile(name, from: block)
+        } else if block.language == "swift" {
+            addFile("main.swift", from: block)
+            let printed = block.lines.compactMap { $0.wholeMatch(of: /\/\/ Prints "(.*)"/)?.output.1 }
+            let output =
+                block.lines.contains("import Testing") ? "Test run with 1 test" : printed.joined(separator: "\n")
+            guard !output.isEmpty else {
+                throw HarnessError("line \(block.start): a Swift example must say what it prints")
+            }
+            steps.append(Step(line: block.start, command: "swift-example main.swift", output: output))
         } else if block.language == "console", block.lines.first?.hasPrefix("$ ") == true {
             for (index, line) in block.lines.enumerated() {
                 if index > 0, Self.continuesOnNextLine(steps[steps.count - 1].command) {
@@ -71,6 +83,11 @@ struct ManualPage {
             throw HarnessError(
                 "line \(block.start): a code block must contain `$ ` commands, name a file, or be marked `text`")
         }
+    }
+
+    private mutating func addFile(_ name: Substring, from block: Block) {
+        let content = block.lines.joined(separator: "\n")
+        steps.append(Step(line: block.start, command: "cat >\(name) <<'END OF FILE'\n\(content)\nEND OF FILE"))
     }
 
     private static func continuesOnNextLine(_ command: String) -> Bool {

@@ -27,9 +27,7 @@ extension ProcessTests {
             private(set) var tables: Set<String> = []
 
             init() throws {
-                let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Monitoring.md")
-                let reference = try #require(page.split(separator: "\n## Metrics reference\n").last)
-                for section in reference.split(separator: "\n### ").dropFirst() {
+                for section in try Manual.page("Metrics").split(separator: "\n## ").dropFirst() {
                     // The part of each list item before its first colon, and the rest.
                     let items = section.matches(of: /(?m)^- ([^:]+):(.*(?:\n  .*)*)/).map { ($0.output.1, $0.output.2) }
                     if section.hasPrefix("Label values") {
@@ -113,7 +111,7 @@ extension ProcessTests {
 
         @Test func theManualListsExactlyThePrometheusAlerts() throws {
             let rules = try String(contentsOfFile: Self.prometheusDirectory + "/apus.rules.yml", encoding: .utf8)
-            let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Monitoring.md")
+            let page = try Manual.page("MonitoringReference")
             let defined = rules.matches(of: /- alert: (\w+)/).map { String($0.output.1) }
             let documented = page.matches(of: /(?m)^- \[?`(Apus\w+)`/).map { String($0.output.1) }
             #expect(documented.sorted() == defined.sorted())

@@ -18,21 +18,49 @@ extension ProcessTests {
                     Issue.record("\(name): no heading matches \(link)")
                     continue
                 }
-                // DocC's anchors are case-sensitive, and the conversion in Development.md capitalizes only the first letter.
+                // DocC's anchors are case-sensitive, and `scripts/manual` capitalizes only the first letter.
                 let isConvertible = anchor == heading.prefix(1).uppercased() + heading.dropFirst()
                 #expect(isConvertible || name == "README.md", "\(name): DocC cannot resolve \(link) to \(anchor)")
             }
         }
 
-        @Test func readmeAndManualIndexListAllPagesInSameOrder() throws {
-            func pages(in name: String, below heading: String) throws -> [String] {
-                let list = try #require(try Manual.text(of: name).split(separator: heading).last)
-                return list.matches(of: /(\w+\.md)\)/).map { String($0.output.1) }
+        /// DocC finds a page by its file name alone.
+        @Test func indexListsEveryPageOnceAndNamesAreUnique() throws {
+            let index = "Sources/Apus/Documentation.docc/Apus.md"
+            let topics = try #require(try Manual.text(of: index).split(separator: "\n## Topics\n").last)
+            let listed = ["Apus.md"] + topics.matches(of: /(\w+\.md)\)/).map { String($0.output.1) }
+            #expect(listed.sorted() == Manual.pages.dropFirst().map { URL(filePath: $0).lastPathComponent }.sorted())
+            #expect(Set(listed).count == listed.count)
+        }
+
+        @Test(arguments: Manual.pages) func examplesNameTestsThatReadTheirPage(_ name: String) throws {
+            let page = URL(filePath: name).deletingPathExtension().lastPathComponent
+            for match in try Manual.text(of: name).matches(of: /<!-- tested by: (.+) -->/) {
+                let isRead = try Manual.text(of: String(match.output.1)).contains("\"\(page)")
+                #expect(isRead, "\(match.output.1) does not read \(name)")
             }
-            let order =
-                try ["Apus.md"] + pages(in: "Sources/Apus/Documentation.docc/Apus.md", below: "\n## Topics\n")
-            #expect(try pages(in: "README.md", below: "\n## Documentation\n") == order)
-            #expect(order.sorted() == Manual.pages.dropFirst().map { URL(filePath: $0).lastPathComponent })
+        }
+
+        /// Messages, alert rules and comments refer to pages by name.
+        @Test func pagesNamedOutsideTheManualExist() throws {
+            let pattern = try NSRegularExpression(pattern: #"[\w./]*\b[A-Z]\w+\.md\b"#)
+            var count = 0
+            for directory in ["Sources", "scripts"] {
+                for path in try FileManager.default.subpathsOfDirectory(atPath: Manual.project.path + "/\(directory)")
+                where !path.hasSuffix(".md") && !path.contains(".build/") && !path.contains("node_modules/") {
+                    guard
+                        let data = FileManager.default.contents(atPath: Manual.project.path + "/\(directory)/\(path)"),
+                        data.range(of: Data(".md".utf8)) != nil, let text = String(data: data, encoding: .utf8)
+                    else { continue }
+                    let units = NSString(string: text)
+                    for match in pattern.matches(in: text, range: NSRange(location: 0, length: units.length)) {
+                        let name = units.substring(with: match.range).replacing(/^.*\.\.\//, with: "")
+                        count += 1
+                        #expect(Manual.pages.contains { ("/" + $0).hasSuffix("/" + name) }, "\(path) names \(name)")
+                    }
+                }
+            }
+            #expect(count > 5)
         }
 
         @Test func readmeBenchmarkNumbersAppearInBenchmarksPage() throws {
@@ -41,7 +69,7 @@ extension ProcessTests {
             }
             let paragraphs = try Manual.text(of: "README.md").split(separator: "\n\n")
             let shown = numbers(in: try #require(paragraphs.first { $0.hasPrefix("| Measurement | Result |") }))
-            let measured = numbers(in: try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md"))
+            let measured = numbers(in: try Manual.page("Benchmarks"))
             #expect(!shown.isEmpty)
             #expect(shown.subtracting(measured).isEmpty)
         }
@@ -64,7 +92,8 @@ extension ProcessTests {
 
         /// A renamed or deleted type, function or file must not remain in the pages that guide contributors.
         @Test(arguments: ["CodeTour", "Protocol", "Development"]) func namedCodeExists(_ page: String) throws {
-            let text = try prose(of: Manual.project.appending(path: "Sources/Apus/Documentation.docc/\(page).md"))
+            let text = try prose(
+                of: Manual.project.appending(path: "Sources/Apus/Documentation.docc/Internals/\(page).md"))
             let names = text.matches(of: /`([A-Z]+[a-z][\w+.]*)`/).map { String($0.output.1) }
             #expect(names.count > 20)
             let known = try Self.namesInSource.get()

@@ -179,71 +179,29 @@ extension ProcessTests {
             }
         }
 
-        /// Builds the manual's examples in a separate package that depends on Apus by URL, which takes a minute.
+        /// Follows the guide with its own package, which takes a minute to build.
         @Test(.enabled(if: isThorough, "runs only with --thorough"))
         func manualExampleBuildsAndRunsAsPackage() async throws {
-            let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Swift.md")
-            let blocks = page.matches(of: /```swift\n([^`]+)```/).map { String($0.output.1) }
-                .filter { $0.contains("http://127.0.0.1:8000") }
-            try #require(blocks.count >= 2)
+            let blocks = try Manual.page("Swift").matches(of: /(?s)```swift\n(.*?)```/).map { String($0.output.1) }
+            try #require(blocks.count == 2)
             try await LocalCluster.run { cluster in
-                let supervisor = try Supervisor()
-                let directory = supervisor.directory
-                let address = try #require(URL(string: cluster.nodes[0].url)?.port)
-                try FileManager.default.createDirectory(
-                    atPath: directory + "/user/Sources/user", withIntermediateDirectories: true)
-                let manifest = """
-                    // swift-tools-version: 6.2
-                    import PackageDescription
-
-                    let package = Package(
-                        name: "user", dependencies: [.package(url: "file://\(directory)/apus", branch: "main")],
-                        targets: [
-                            .executableTarget(name: "user", dependencies: [.product(name: "Apus", package: "apus")])
-                        ])
-                    """
-                let worker = blocks[0].replacing(/http:\/\/127.0.0.1:800\d/, with: "http://127.0.0.1:\(address)")
-                let clientSource = "import Apus\n\nfunc ask() async throws {\n\(blocks[1])}\n"
-                for (name, text) in [
-                    ("Package.swift", manifest), ("Sources/user/Studio.swift", worker),
-                    ("Sources/user/Asking.swift", clientSource),
-                ] {
-                    try text.write(toFile: directory + "/user/" + name, atomically: true, encoding: .utf8)
-                }
-                let script = """
-                    set -e
-                    cd "$0" && mkdir apus && cp -r "$1/Package.swift" "$1/Sources" apus
-                    git -C apus init --quiet --initial-branch main && git -C apus add .
-                    git -C apus -c user.name=test -c user.email=test@localhost commit --quiet --message release
-                    cd user && swift build && exec .build/debug/user
-                    """
+                let directory = FileManager.default.temporaryDirectory.appending(path: "apus-example-\(UUID())").path
+                let files = FileManager.default
+                try files.createDirectory(
+                    atPath: directory + "/user/Sources/example", withIntermediateDirectories: true)
+                defer { try? files.removeItem(atPath: directory) }
+                try blocks[0].write(
+                    toFile: directory + "/user/Sources/example/main.swift", atomically: true, encoding: .utf8)
+                try blocks[1].write(toFile: directory + "/user/Package.swift", atomically: true, encoding: .utf8)
+                let script =
+                    #"cd "$0" && mkdir apus && cp -r "$1/Package.swift" "$1/Sources" apus && cd user && exec swift run"#
                 let process = try launchDetached(
                     executable: "/bin/sh", arguments: ["-c", script, directory, Manual.project.path],
-                    environment: ProcessInfo.processInfo.environment,
-                    logPath: directory + "/user.log")
-                try supervisor.adopt(process)
-                struct Resize: TaskParameters {
-                    static let taskType = "resize"
-                    struct Output: Codable { var width: Int }
-                    var width: Int
-                }
-                let client = Client(cluster.nodes[1].url)
-                let resized = try await client.submit(Resize(width: 640))
-                do {
-                    try await cluster.waitUntil("the user's worker has run the task", within: .seconds(600)) {
-                        guard process.isAlive else { throw HarnessError("the process has exited") }
-                        let response = try await cluster.nodes[1].send(.get, "/api/tasks/\(resized.id)?wait=1")
-                        return String(decoding: response.body, as: UTF8.self).contains(#""status":"completed""#)
-                    }
-                    #expect(try await resized.result().width == 320)
-                    process.sendSignal(SIGTERM)
-                    #expect(try await exitCode(of: process, within: .seconds(20)) == 0)
-                } catch {
-                    print("-- output of the package\n" + logExcerpt(of: directory + "/user.log", lineCount: 30))
-                    try await supervisor.tearDown()
-                    throw error
-                }
-                try await supervisor.tearDown()
+                    environment: Binary.environment.merging(["APUS_URL": cluster.nodes[0].url]) { $1 },
+                    logPath: directory + "/log")
+                let code = try await exitCode(of: process, within: .seconds(900))
+                let output = logExcerpt(of: directory + "/log", lineCount: 30)
+                #expect(code == 0 && output.contains("height: 320"), "\(output)")
             }
         }
     }

@@ -1,4 +1,4 @@
-"""What may become of a task if an event occurs at some point in the life of its lease. `Workers.md` specifies these outcomes."""
+"""What may become of a task if an event occurs at some point in the life of its lease. `WorkerReference.md` specifies these outcomes."""
 
 import dataclasses
 import enum

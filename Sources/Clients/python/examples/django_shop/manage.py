@@ -1,4 +1,4 @@
-"""A shop that saves an order and its task in one transaction. See the Django section of the manual for how to run it."""
+"""A shop that saves an order and its task in one transaction. The manual's Django guide explains its commands."""
 
 import os
 

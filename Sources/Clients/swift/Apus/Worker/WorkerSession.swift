@@ -5,7 +5,7 @@ import Logging
 ///
 /// If tasks are short, the next lease request waits until a slot is free or few prefetched tasks are left, and carries the
 /// outcomes up to then. Later outcomes are reported in separate requests, because the lease request may be waiting for
-/// tasks. The session follows the shutdown protocol in Workers.md.
+/// tasks. The session follows the shutdown protocol in WorkerProtocol.md.
 ///
 /// The session has its own connections, and runs no user code on its thread, so handlers cannot delay lease renewal.
 actor WorkerSession {

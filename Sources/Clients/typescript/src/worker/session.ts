@@ -38,7 +38,7 @@ interface Attempt {
 }
 
 /**
- * The worker as the cluster sees it: requests tasks, renews their leases and reports outcomes, as Workers.md specifies.
+ * The worker as the cluster sees it: requests tasks, renews their leases and reports outcomes, as WorkerProtocol.md specifies.
  *
  * A lease is *offered* to the main thread, and stays in `#attempts` until its handler has ended or the offer is withdrawn.
  * The `Reporter` then holds it until its outcome is acknowledged. A lease with `max_running` is *deferred* before all that.

@@ -1,5 +1,5 @@
 // A web service with background jobs. Each copy embeds a node, and the copies form the cluster.
-// Swift.md in the manual shows how to start three.
+// EmbeddedNode.md in the manual shows how to start three.
 import Apus
 import ApusNode
 import Foundation

@@ -1,0 +1,89 @@
+"""Follows the manual's production guide on four servers, with the Debian package, systemd and Prometheus.
+
+`<!-- on: admin -->`, `nodes` or `all` before a block says where it applies. A block that names a file in its first comment is that file.
+"""
+
+import concurrent.futures
+import contextlib
+import json
+import re
+
+import manual
+from machines import PROJECT, wait_until
+from servers import Server
+
+# The guide's addresses become those of the test's network.
+GUIDE = manual.page("Production").replace("10.0.0.", "10.77.0.")
+SECTIONS = dict(section.split("\n", 1) for section in GUIDE.split("\n## ")[1:])
+#: The commands whose documented output may take a while to appear.
+POLLED = ("apus status", "promtool query")
+
+
+def run_block(server, language, text):
+    if language != "console":
+        return server.write(re.match(r"(?:#!.*\n)?# (\S+)\n", text)[1], text.encode())
+    for command, expected in re.findall(r"^\$ ((?:.*\\\n)*.*)\n((?:[^$].*\n)*)", text, re.MULTILINE):
+
+        def has_output(command=command, expected=expected):
+            result = server.run(command)
+            return result.returncode == 0 and expected.strip() in result.stdout.decode()
+
+        if command.startswith(POLLED):
+            wait_until(has_output, lambda command=command: f"{command}: {server.run(command).stdout.decode()}", 120)
+        else:
+            assert expected.strip() in server.output(command).decode()
+
+
+def follow(section, admin, nodes):
+    """Runs the blocks of a section. Without `admin`, only those for the nodes."""
+    admins = [admin] if admin else []
+    blocks = re.findall(r"<!-- on: (\w+) -->\n```(\w+)\n(.*?)```", SECTIONS[section], re.DOTALL)
+    assert len(blocks) * 2 == SECTIONS[section].count("```"), f"a block in {section!r} does not say where it runs"
+    for place, language, text in blocks:
+        servers = {"admin": admins, "nodes": nodes, "all": admins + nodes}[place]
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            for future in [pool.submit(run_block, server, language, text) for server in servers]:
+                future.result()
+
+
+def boot(stack, machine, name):
+    server = stack.enter_context(Server(machine, name))
+    package = max((PROJECT / ".build/package").glob("apus_*.deb"), key=lambda path: path.stat().st_mtime)
+    server.write(package.name, package.read_bytes())
+    return server
+
+
+def copy_node_files(admin, nodes):
+    for node in nodes:
+        node.output("tar -x", admin.output("tar -c node-files"))
+
+
+def test_the_guide_sets_up_a_secure_cluster_that_survives_the_loss_of_its_first_seed(network):
+    machines = [network.machine() for _ in range(4)]
+    with contextlib.ExitStack() as lasting, contextlib.ExitStack() as lost:
+        nodes = [boot(lasting if number > 1 else lost, machines[number - 1], f"queue-{number}") for number in (1, 2, 3)]
+        admin = boot(lasting, machines[3], "admin")
+        *setup, replacement = SECTIONS
+        for section in setup:
+            if section == "Start the nodes":
+                copy_node_files(admin, nodes)
+            follow(section, admin, nodes)
+
+        anonymous = admin.run("APUS_CLUSTER_KEY= apus tokens create intruder --scopes admin")
+        assert anonymous.returncode != 0 and b"APUS_CLUSTER_KEY" in anonymous.stdout
+        assert b"ApusQueueWaits" in admin.output("curl -fsS localhost:9090/api/v1/rules")
+        # The worker's token must allow what a task that submits another task does.
+        as_worker = "set -a; . /etc/apus/worker.env; apus submit noop --delay 1h --node https://10.77.0.1:8000 --json"
+        waiting = json.loads(admin.output(as_worker))
+        assert waiting["node"] == "queue-1"
+
+        lost.close()
+        assert b"Hello, two!" in admin.output("""apus submit hello '{"name": "two"}' --wait""")
+        replacing = [boot(lasting, machines[0], "queue-1")]
+        follow("Install", None, replacing)
+        copy_node_files(admin, replacing)
+        follow("Start the nodes", None, replacing)
+        follow(replacement, admin, [])
+        members = json.loads(admin.output("apus status --json --node https://10.77.0.1:8000"))["members"]
+        assert sorted(member["name"] for member in members) == ["queue-1", "queue-2", "queue-3"]
+        assert json.loads(admin.output(f"apus get {waiting['id']} --json"))["status"] == "scheduled"
