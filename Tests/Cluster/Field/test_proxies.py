@@ -168,6 +168,7 @@ for id in ("../export", "x/../../cluster"):
 def test_command_line_works_behind_login_and_path_prefix(cluster):
     tls = cluster.proxies["tls"]
     command = [BINARY, "submit", "echo", "42", "--result", "--node", f"https://{proxies.LOGIN}@127.0.0.1:{tls.port}/apus/"]
-    environment = {**os.environ, "SSL_CERT_FILE": str(tls.directory / "certificate.pem")}
+    # The proxy would reject a request that has the token in place of the login.
+    environment = {**os.environ, "SSL_CERT_FILE": str(tls.directory / "certificate.pem"), "APUS_TOKEN": "apus_unused"}
     result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=environment)
     assert result.stdout == "42\n", result.stderr

@@ -53,6 +53,8 @@ struct Credentials: Sendable {
     /// Adds the `Authorization` header, unless there is no token or it would travel unencrypted to another machine
     /// without `--insecure`. This check also covers nodes that the command discovered by itself.
     func addAuthorization(to headers: inout HTTPFields, forNodeURL node: String) {
+        // A login in the URL is for a reverse proxy, which must then add the token. The libraries do the same.
+        guard URLComponents(string: node)?.user == nil else { return }
         if let token = token ?? LocalClusterDirectory().rootToken(forNodeURL: node), isSafeToSendToken(toNodeURL: node)
         {
             headers[.authorization] = "Bearer \(token)"
