@@ -186,3 +186,13 @@ def test_a_codec_encodes_the_arguments_of_a_schedule(monkeypatch):
     apus.use_codec(lambda data: data[::-1], lambda data: data[::-1])
     payload = schedules_of(apus.every(60, args=[7]))["report"]["task"]["payload"]
     assert list(payload) == ["apus:encoded"] and apus.codec.current_codec().read(payload) == {"days": 7}
+
+
+def test_an_option_function_with_other_parameters_is_named_in_the_error():
+    @apus.Registry().task(fairness_key=lambda customer: customer, ordering_key=lambda customer, form: customer + 1)
+    def export(customer: str, form: str = "csv") -> None: ...
+
+    with pytest.raises(TypeError, match="export: the function for fairness_key must take all parameters of the task: customer, form"):
+        export.call("acme")
+    with pytest.raises(TypeError, match="can only concatenate"):
+        export.with_options(fairness_key="acme").call("acme")

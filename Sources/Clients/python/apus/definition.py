@@ -227,11 +227,20 @@ class Definition:
     def _compute_option(self, name: str, option: typing.Any, arguments: dict[str, typing.Any], replacements: dict[str, typing.Any]) -> typing.Any:
         bound = inspect.BoundArguments(self._submit_signature, arguments | replacements)
         bound.apply_defaults()
-        value = option(*bound.args, **bound.kwargs) if callable(option) else option
+        value = self._call_option(name, option, bound)
         if name == "unique" and isinstance(value, dict):
             key = value.get("key")
-            return value | {"key": literal_key(name, key(*bound.args, **bound.kwargs) if callable(key) else key)}
+            return value | {"key": literal_key(name, self._call_option(name, key, bound))}
         return literal_key(name, value) if name in TEMPLATE_OPTIONS else value
+
+    def _call_option(self, name: str, option: typing.Any, bound: inspect.BoundArguments) -> typing.Any:
+        try:
+            return option(*bound.args, **bound.kwargs) if callable(option) else option
+        except TypeError as error:
+            # Without a further frame, the function has not started, so it did not accept the arguments.
+            if error.__traceback__ is None or error.__traceback__.tb_next or not inspect.isfunction(option):
+                raise
+            raise TypeError(f"{self.name}: the function for {name} must take all parameters of the task: {', '.join(bound.arguments)}") from error
 
     def _dump_argument(self, name: str, value: typing.Any) -> typing.Any:
         try:
