@@ -69,16 +69,18 @@ def test_the_guide_sets_up_a_secure_cluster_that_survives_the_loss_of_its_first_
                 copy_node_files(admin, nodes)
             follow(section, admin, nodes)
 
+        # A second deploy must run the new code.
+        admin.output("sed -i s/Hello/Welcome/ /srv/shop/tasks.py")
+        admin.output(re.search(r"\$ (.* declare .*\n)\$ (.*\n)", GUIDE).expand(r"\1\2"))
         anonymous = admin.run("APUS_CLUSTER_KEY= apus tokens create intruder --scopes admin")
         assert anonymous.returncode != 0 and b"APUS_CLUSTER_KEY" in anonymous.stdout
         assert b"ApusQueueWaits" in admin.output("curl -fsS localhost:9090/api/v1/rules")
         # The worker's token must allow what a task that submits another task does.
-        as_worker = "set -a; . /etc/apus/worker.env; apus submit noop --delay 1h --node https://10.77.0.1:8000 --json"
-        waiting = json.loads(admin.output(as_worker))
-        assert waiting["node"] == "queue-1"
+        as_worker = "set -a; . /etc/apus/tokens/worker.env; apus submit noop --delay 1h --json"
+        waiting = [json.loads(admin.output(f"{as_worker} --node https://{node.machine.address}:8000"))["id"] for node in nodes]
 
         lost.close()
-        assert b"Hello, two!" in admin.output("""apus submit hello '{"name": "two"}' --wait""")
+        assert b"Welcome, two!" in admin.output("""apus submit hello '{"name": "two"}' --wait""")
         replacing = [boot(lasting, machines[0], "queue-1")]
         follow("Install", None, replacing)
         copy_node_files(admin, replacing)
@@ -86,4 +88,4 @@ def test_the_guide_sets_up_a_secure_cluster_that_survives_the_loss_of_its_first_
         follow(replacement, admin, [])
         members = json.loads(admin.output("apus status --json --node https://10.77.0.1:8000"))["members"]
         assert sorted(member["name"] for member in members) == ["queue-1", "queue-2", "queue-3"]
-        assert json.loads(admin.output(f"apus get {waiting['id']} --json"))["status"] == "scheduled"
+        assert [json.loads(admin.output(f"apus get {id} --json"))["status"] for id in waiting] == ["scheduled"] * 3

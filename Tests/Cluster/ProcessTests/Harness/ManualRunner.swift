@@ -99,6 +99,8 @@ struct ManualRunner {
             let next = page.steps.dropFirst(index + 1).first
             if let next, next.command == "echo $?" {
                 try await run(step, code: Int32(next.output.trimmed) ?? 0)
+            } else if step.output.contains(/Health: +degraded/) {
+                try await run(step, code: 1)
             } else {
                 // If the page shows a problem document, `curl --fail-with-body` exits with 22.
                 try await run(step, code: step.output.hasPrefix(#"{"type":"/docs#"#) ? 22 : 0)
