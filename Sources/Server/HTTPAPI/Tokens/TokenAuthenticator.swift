@@ -220,8 +220,8 @@ extension Problem {
     fileprivate static func missingToken(at node: NodeName) -> Problem {
         .unauthorized(
             "\(node) requires an API token; send Authorization: Bearer apus_..., or set "
-                + "APUS_TOKEN for the CLI and client libraries; `apus tokens create` needs an admin token there, or "
-                + "the path of the cluster key file in APUS_CLUSTER_KEY")
+                + "APUS_TOKEN for the CLI and client libraries; to create the first token, set APUS_CLUSTER_KEY to "
+                + "the path of the cluster key file and run `apus tokens create`")
     }
 
     fileprivate static func tokenExpired(_ token: APITokenSettings) -> Problem {

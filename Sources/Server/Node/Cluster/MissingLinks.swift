@@ -99,7 +99,7 @@ extension LinkEnd {
     fileprivate var remedy: String? {
         switch self {
         case .refused(.versions): "upgrade the older node"
-        case .refused(.clusterName): "give all nodes of a cluster the same --cluster name, and only their own addresses"
+        case .refused(.clusterName): "check the --cluster name and the seeds of both nodes"
         case .refused(.cluster): ClusterWarningBuilder.adviceForClustersOfOneName
         case .refused(.wrongNode), .refused(.itself): "give each node its own --name and --advertise address"
         default: nil
