@@ -60,8 +60,8 @@ def copy_node_files(admin, nodes):
 
 def test_the_guide_sets_up_a_secure_cluster_that_survives_the_loss_of_its_first_seed(network):
     machines = [network.machine() for _ in range(4)]
-    with contextlib.ExitStack() as lasting, contextlib.ExitStack() as lost:
-        nodes = [boot(lasting if number > 1 else lost, machines[number - 1], f"queue-{number}") for number in (1, 2, 3)]
+    with contextlib.ExitStack() as lasting, contextlib.ExitStack() as lost_first, contextlib.ExitStack() as lost_second:
+        nodes = [boot(stack, machines[index], f"queue-{index + 1}") for index, stack in enumerate((lost_first, lost_second, lasting))]
         admin = boot(lasting, machines[3], "admin")
         *setup, replacement = SECTIONS
         for section in setup:
@@ -79,7 +79,7 @@ def test_the_guide_sets_up_a_secure_cluster_that_survives_the_loss_of_its_first_
         as_worker = "set -a; . /etc/apus/tokens/worker.env; apus submit noop --delay 1h --json"
         waiting = [json.loads(admin.output(f"{as_worker} --node https://{node.machine.address}:8000"))["id"] for node in nodes]
 
-        lost.close()
+        lost_first.close()
         assert b"Welcome, two!" in admin.output("""apus submit hello '{"name": "two"}' --wait""")
         replacing = [boot(lasting, machines[0], "queue-1")]
         follow("Install", None, replacing)
@@ -88,4 +88,8 @@ def test_the_guide_sets_up_a_secure_cluster_that_survives_the_loss_of_its_first_
         follow(replacement, admin, [])
         members = json.loads(admin.output("apus status --json --node https://10.77.0.1:8000"))["members"]
         assert sorted(member["name"] for member in members) == ["queue-1", "queue-2", "queue-3"]
-        assert [json.loads(admin.output(f"apus get {id} --json"))["status"] for id in waiting] == ["scheduled"] * 3
+
+        # The guide says that another node may stop once the cluster is healthy.
+        lost_second.close()
+        for id in waiting:
+            wait_until(lambda id=id: b'"status":"scheduled"' in admin.run(f"apus get {id} --json").stdout, f"task {id} has survived")
