@@ -38,6 +38,11 @@ import Testing
         let last = presence.recordRequest(try request(limit: 0), at: instant(2))
         presence.recordResponse(last, isDisconnected: false, at: instant(2))
         #expect(presence.snapshots(at: instant(2)).isEmpty)
+
+        var endOfPoll = try request(limit: 0)
+        endOfPoll.heldLeases = nil
+        _ = presence.recordRequest(endOfPoll, at: instant(3))
+        #expect(presence.snapshots(at: instant(3)).isEmpty, "a delayed request does not register the worker again")
     }
 
     @Test func stoppingWorkerKeepsItsSlotCount() throws {

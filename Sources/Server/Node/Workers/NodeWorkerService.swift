@@ -158,7 +158,7 @@ extension LeaseRequest {
     var mayWait: Bool { wait > .zero && !prefetchesAhead }
 
     /// Whether this is the request with which a stopping worker ends its waiting request without abandoning it.
-    fileprivate var endsEarlierPoll: Bool { limit == 0 && heldLeases == nil }
+    var endsEarlierPoll: Bool { limit == 0 && heldLeases == nil }
 
     /// Returns the number of tasks to lease, once the worker holds only `count` of the leases that it has listed.
     ///

@@ -51,6 +51,8 @@ final class WorkerPresence: Sendable {
                 return requestID
             }
             let known = state.entries.value(of: request.worker, at: now)
+            // Such a request may arrive after the shutdown notice, or at a node that the worker has never polled.
+            guard known != nil || !request.endsEarlierPoll else { return requestID }
             var entry =
                 known
                 ?? Entry(
