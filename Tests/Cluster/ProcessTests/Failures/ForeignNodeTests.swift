@@ -32,12 +32,14 @@ extension ProcessTests {
                     #expect(others.allSatisfy { $0.status == "completed" })
                     try await cluster.awaitHealthy(survivors)
                     try await other.awaitHealthy([foreignNode])
-                    let view = try await survivors[0].cluster().view.number
+                    // The view may still change, because the survivors rebalance and prepare the tiebreak in Redis.
+                    let members = {
+                        try await survivors[0].cluster().members.map { "\($0.name) \($0.state) \($0.generation)" }
+                    }
+                    let before = try await members()
                     try await Task.sleep(for: .seconds(5))
                     try await cluster.awaitHealthy(survivors)
-                    #expect(
-                        try await survivors[0].cluster().view.number == view,
-                        "no node was declared dead or admitted as a member")
+                    #expect(try await members() == before, "no node was declared dead or admitted as a member")
 
                     // The original node can rejoin once its address is free again.
                     try await foreignNode.kill()
