@@ -36,7 +36,8 @@ def run_tool(*command, directory, check=True, **environment):
         timeout=300,
         check=False,
     )
-    assert (completed.returncode == 0) == check, completed.stdout
+    # The test runner of Node.js prints its failures last, and a summary shows only the start of this message.
+    assert (completed.returncode == 0) == check, completed.stdout.rpartition("✖ failing tests:")[2]
     return completed.stdout
 
 

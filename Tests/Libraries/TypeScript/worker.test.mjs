@@ -20,7 +20,8 @@ const QUICK_RETRY = { maxRetries: 1, retry: { backoff: "none" } };
 const run = async (call) => await (await client.submit(call)).wait();
 const throwing = (error) => () => Promise.reject(error);
 
-describe("a worker", { concurrency: true }, () => {
+// The tests run one at a time, because their proxies share this thread with handlers that block it.
+describe("a worker", () => {
   it("passes the task to its handler, and applies the schemas on the receiving side", async (test) => {
     const type = newType({ payload: dateSchema, result: dateSchema, queue: "dates", metadata: { user: "Ann" } });
     let seen;
@@ -169,9 +170,10 @@ describe("a worker", { concurrency: true }, () => {
     let isDown = false, count = 0;
     const type = newType(), outage = until(() => isDown).then(() => null);
     const proxy = await startProxy(test, async (_, forward) => {
-      return isDown ? null : await Promise.race([forward(), outage]);
+      // The outage also ends the poll that is waiting when it begins.
+      return isDown ? null : await (count ? forward() : Promise.race([forward(), outage]));
     });
-    const { errors } = startWorker(test, type, () => (isDown = true, ++count), { urls: proxy.url });
+    const { errors } = startWorker(test, type, () => (isDown = !count, ++count), { urls: proxy.url });
     const handle = await client.submit(type.call());
     await until(() => errors.length && proxy.requests.length > 6);
     assert.deepEqual(errors.map(([{ message }, context]) => [/is retried/.test(message), context]), [[
@@ -205,7 +207,16 @@ describe("a worker", { concurrency: true }, () => {
     }, { urls: proxy.url });
     assert.ok((await run(type.call())).result < 20);
     await stopped;
-    assert.ok(!JSON.stringify(await client.request("GET", "/api/workers")).includes(type.name));
+  });
+
+  it("deregisters when it stops", async (test) => {
+    const type = newType(), worker = startWorker(test, type, () => {});
+    const isListed = async () =>
+      JSON.stringify((await client.request("GET", "/api/workers")).workers).includes(type.name);
+    await until(isListed);
+    await worker.stop();
+    // Otherwise it would stay listed for ten minutes.
+    await until(async () => !await isListed());
   });
 
   it("throws if its token may not lease tasks", async () => {
@@ -228,7 +239,6 @@ describe("a worker", { concurrency: true }, () => {
   });
 });
 
-// These two tests load the cluster, so they run alone.
 it("a handler reads every page of a large group of parents", async (test) => {
   const type = newType(), proxy = await startProxy(test);
   startWorker(test, type, async (_, { parents }) => (await parents()).map(({ result }) => Number(result)), {
