@@ -51,7 +51,7 @@ final class WorkerPresence: Sendable {
                 return requestID
             }
             let known = state.entries.value(of: request.worker, at: now)
-            // Such a request may arrive after the shutdown notice, or at a node that the worker has never polled.
+            // A request that ends a poll may arrive after the shutdown notice, or at a node that was never polled.
             guard known != nil || !request.endsEarlierPoll else { return requestID }
             var entry =
                 known

@@ -32,7 +32,7 @@ extension ProcessTests {
                     #expect(others.allSatisfy { $0.status == "completed" })
                     try await cluster.awaitHealthy(survivors)
                     try await other.awaitHealthy([foreignNode])
-                    // The view may still change, because the survivors rebalance and prepare the tiebreak in Redis.
+                    // The view number may still change, because a new cluster raises its feature level.
                     let members = {
                         try await survivors[0].cluster().members.map { "\($0.name) \($0.state) \($0.generation)" }
                     }
