@@ -14,6 +14,7 @@ import report
 import skips
 from deadlines import until
 from machine import SAMPLE_SECONDS, CPUHeadroom
+from progress import Progress
 from runner import CORES, NOT_RUN, PORTS_PER_JOB, Load, Runner, Step
 
 pytestmark = pytest.mark.second_tier
@@ -47,6 +48,30 @@ def test_follow_ups_are_listed_after_their_step_and_start_by_rank(tmp_path):
 
     runner = run(tmp_path, shell("build", f"echo 1 2 >{tmp_path}/names", follow_ups=listed), jobs=1)
     assert list(runner.results) == ["build", "2", "1"] and not runner.failed
+
+
+def test_a_resumed_run_repeats_only_unfinished_steps_and_their_prerequisites(tmp_path, capsys):
+    flaky = shell("flaky", f"test -e {tmp_path}/fixed", after=("tool",))
+    steps = [shell("tool", "true"), shell("lint", "true"), shell("build", "true", follow_ups=lambda: [shell("unit", "true"), flaky])]
+
+    def resume():
+        progress, runner = Progress(tmp_path / "commit.json"), Runner(tmp_path, 2)
+        runner.on_result = lambda result, follow_ups: progress.record(result.step.name, not result.failed, follow_ups)
+        runner.run([progress.skipping_passed(step) for step in steps])
+        capsys.readouterr()
+        return set(runner.results), progress.print_status(steps)
+
+    assert resume() == ({"tool", "lint", "build", "unit", "flaky"}, False)
+    assert capsys.readouterr().out.splitlines()[2:] == ["FAILED   build", "FAILED     flaky", "2 of 3 steps have passed on commit commit"]
+    (tmp_path / "fixed").touch()
+    assert resume() == ({"tool", "build", "flaky"}, True)
+    assert resume() == (set(), True)
+
+
+def test_a_step_with_an_unexpected_skip_or_a_warning_has_not_passed_the_release_check(tmp_path):
+    warning = shell("warning", f"echo '{os.getcwd()}/Sources/A.swift:1:2: warning: unused'")
+    runner = run(tmp_path, shell("clean", "true"), shell("skipped", f"echo 'needs root'; exit {NOT_RUN}"), warning)
+    assert [name for name, result in runner.results.items() if report.has_passed_strictly(result, lambda reason: False)] == ["clean"]
 
 
 def test_a_busy_machine_runs_one_job_for_each_core(tmp_path):

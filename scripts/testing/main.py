@@ -1,6 +1,7 @@
 """The options of `scripts/test`, and the steps that each selects."""
 
 import argparse
+import dataclasses
 import fcntl
 import os
 import pathlib
@@ -15,7 +16,8 @@ import report
 import skips
 import tiers
 from machine import CPUHeadroom, directory_in_memory
-from runner import CORES, MAX_JOBS, Runner, Step
+from progress import Progress, current_commit
+from runner import CORES, MAX_JOBS, Result, Runner, Step
 from tiers import Tier
 
 SEEDS = 50
@@ -55,6 +57,9 @@ def parse_options() -> argparse.Namespace:
         help=f"the release check: like --all --strict, with --seeds {THOROUGH_SEEDS}, the long tests, all cases of the property tests, upgrades "
         "from the previous release, the planted bugs, sanitizers and Valkey. With --filter or a part such as --processes, only those tests",
     )
+    parser.add_argument("--status", action="store_true", help="with --thorough, list its steps, and which have passed on the current commit")
+    parser.add_argument("--resume", action="store_true", help="with --thorough, leave out the steps that have passed on the current commit")
+    parser.add_argument("--step", action="append", metavar="NAME", help="with --thorough, only this step and its prerequisites. Can be repeated")
     parser.add_argument("--strict", action="store_true", help="fail on a compiler warning, or a skip for a reason that skips.py does not list")
     parser.add_argument(
         "--seeds", type=int, metavar="N", help=f"like --all, with N short simulator runs, N/4 long, N/30 busy and N/2 model runs ({SEEDS})"
@@ -86,11 +91,30 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"--jobs must be at most {MAX_JOBS}, because each job needs its own range of ports")
     if options.filter and options.part in ("simulation", "field"):
         parser.error(f"--filter selects Swift tests, and --{options.part} has none")
+    if (options.status or options.resume or options.step) and not is_release_check(options):
+        parser.error("--status, --resume and --step need --thorough, without other options that select tests")
     try:
         re.compile(options.filter or "")
     except re.error as error:
         parser.error(f"--filter is not a regular expression: {error}")
     return options
+
+
+def is_release_check(options: argparse.Namespace) -> bool:
+    return options.thorough and not (options.part or options.filter or options.sanitize or options.seeds or options.release)
+
+
+def release_check_progress(options: argparse.Namespace) -> Progress | None:
+    commit = current_commit() if is_release_check(options) else None
+    if commit is None and (options.status or options.resume):
+        sys.exit("test: results are recorded by commit, and the files differ from it; commit your changes")
+    return Progress(pathlib.Path(".build/release-check", f"{commit}.json")) if commit else None
+
+
+def only_named(steps: list[Step], names: list[str]) -> list[Step]:
+    for name in set(names) - {step.name for step in steps}:
+        sys.exit(f"test: --step: there is no step {name!r}; choose from: {'; '.join(step.name for step in steps)}")
+    return [dataclasses.replace(step, is_optional=step.name not in names) for step in steps]
 
 
 def selected_groups(options: argparse.Namespace) -> set[str]:
@@ -179,6 +203,27 @@ def other_steps(tests: plan.Plan, groups: set[str]) -> list[Step]:
     return steps
 
 
+def run_and_report(steps: list[Step], tests: plan.Plan, options: argparse.Namespace, progress: Progress | None) -> bool:
+    is_strict = options.strict or tests.is_thorough
+
+    def is_skip_allowed(reason: str) -> bool:
+        return not is_strict or skips.is_expected(reason, tests.is_thorough)
+
+    def record(result: Result, follow_ups: list[Step]) -> None:
+        if progress:
+            progress.record(result.step.name, report.has_passed_strictly(result, is_skip_allowed), follow_ups)
+
+    runner = Runner(tests.scratch / "test-logs", options.jobs, CPUHeadroom().admits_step)
+    runner.on_result = record
+    with directory_in_memory() as tests.process_test_directory:
+        runner.run([progress.skipping_passed(step) for step in steps] if progress and options.resume else steps)
+    has_passed = report.print_summary(runner, is_skip_allowed, allows_warnings=not is_strict)
+    if progress:
+        print()
+        progress.print_status(steps)
+    return has_passed
+
+
 def main() -> int:
     options = parse_options()
     # These would silently leave tests out.
@@ -196,7 +241,6 @@ def main() -> int:
 
     # Each set of compiler flags has its own directory, so that alternating between them rebuilds nothing.
     scratch = pathlib.Path(".build", f"sanitize-{options.sanitize}" if options.sanitize else "incremental" if options.filter else "")
-    lock_build_directory(scratch)
     tests = plan.Plan(
         scratch,
         options.sanitize,
@@ -230,11 +274,14 @@ def main() -> int:
             steps += plan.planted_bugs() if is_thorough else []
         steps += other_steps(tests, groups)
 
-    runner = Runner(tests.scratch / "test-logs", options.jobs, CPUHeadroom().admits_step)
-    with directory_in_memory() as tests.process_test_directory:
-        runner.run(steps)
-    is_strict = options.strict or is_thorough
-    has_passed = report.print_summary(runner, lambda reason: not is_strict or skips.is_expected(reason, is_thorough), allows_warnings=not is_strict)
+    if options.step:
+        steps = only_named(steps, options.step)
+    if not options.status:
+        lock_build_directory(scratch)
+    progress = release_check_progress(options)
+    if progress and options.status:
+        return 0 if progress.print_status(steps) else 1
+    has_passed = run_and_report(steps, tests, options, progress)
     if groups == {"unit", "first processes"}:
         print("For the rest of CI (lint, simulations and the other cluster tests), run: scripts/test --rest")
     return 0 if has_passed else 1

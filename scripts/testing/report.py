@@ -16,7 +16,7 @@ ERROR_LINE = re.compile(r"error:|✘|↳|Fatal|Sanitizer|^VIOLATIONS|SURVIVES")
 #: A compiler warning about the project's own code. A compiler flag would make the builds of users fail with a newer toolchain, or keep
 #: the tests from sharing them.
 WARNING_LINE = re.compile(rf"^{re.escape(os.getcwd())}/((?:Sources|Tests)/\S+\.swift:\d+:\d+: warning: .*)", re.MULTILINE)
-NOTABLE_LINE = re.compile(r"^(?:measured:|\d+ runs|faults:|recovery after healing|no violation|all \d+ planted).*", re.MULTILINE)
+NOTABLE_LINE = re.compile(r"^(?:measured:|\d+ runs|faults:|recovery after healing|seeds: |all \d+ planted).*", re.MULTILINE)
 
 
 def print_summary(runner: Runner, is_skip_allowed: collections.abc.Callable[[str], bool], allows_warnings: bool = True) -> bool:
@@ -51,6 +51,10 @@ def print_summary(runner: Runner, is_skip_allowed: collections.abc.Callable[[str
     duration = f"{len(results)} steps in {time.monotonic() - runner.started:.0f} s, CPU {sum(result.cpu_seconds for result in results):.0f} s"
     print(f"{'FAILED' if failures else 'PASSED'}: {counts}; {duration}; logs are in {runner.logs}")
     return not failures
+
+
+def has_passed_strictly(result: Result, is_skip_allowed: collections.abc.Callable[[str], bool]) -> bool:
+    return result.code == 0 and all(map(is_skip_allowed, skips_by_reason([result]))) and not WARNING_LINE.search(result.output)
 
 
 def skips_by_reason(results: list[Result]) -> dict[str, list[str]]:

@@ -54,6 +54,8 @@ class Step:
     jobs: int = 1
     #: The option with which the command takes the path of its JUnit XML report. Such a step fails unless it reports a test.
     report_option: str | None = None
+    #: The step runs only if another one names it in `after`.
+    is_optional: bool = False
     #: Steps with a lower rank start first.
     rank: int = 0
     #: The step is considered hung after this much time without output; see `HangDetector`.
@@ -185,7 +187,10 @@ class Runner:
         self.results: dict[str, Result] = {}
         self.started = time.monotonic()
         self._pending: list[Step] = []
+        self._optional: dict[str, Step] = {}
         self._running: list[RunningStep] = []
+        #: Called with each result and the follow-ups of its step.
+        self.on_result: collections.abc.Callable[[Result, list[Step]], None] = lambda result, follow_ups: None
         logs.mkdir(parents=True, exist_ok=True)
 
     @property
@@ -194,7 +199,7 @@ class Runner:
 
     def run(self, steps: list[Step]) -> None:
         """Returns when all steps have finished. A step is skipped unless all of its prerequisites pass."""
-        self._pending = list(steps)
+        self._add(steps)
         last_output = time.monotonic()
         try:
             while True:
@@ -215,6 +220,13 @@ class Runner:
         for step in self._pending:
             self._print_progress(f"not started: {step.name}, which needs {', '.join(step.after)}")
         assert self.failed or not self._pending, "a step names a prerequisite that does not exist"
+
+    def _add(self, steps: list[Step]) -> None:
+        self._optional |= {step.name: step for step in steps if step.is_optional}
+        self._pending += [step for step in steps if not step.is_optional]
+        # The loop also visits the steps that it appends.
+        for step in self._pending:
+            self._pending.extend(self._optional.pop(name) for name in step.after if name in self._optional)
 
     def _start_ready(self) -> None:
         are_jobs_reserved = False
@@ -252,8 +264,9 @@ class Runner:
             verdict = "FAILED " if result.failed else "not run" if result.code == NOT_RUN else "passed "
             self._print_progress(f"{verdict} {result.step.name} ({result.seconds:.0f} s, CPU {result.cpu_seconds:.0f} s)")
         for _, result in finished:
-            if result.code == 0:
-                self._pending += result.step.follow_ups()
+            follow_ups = result.step.follow_ups() if result.code == 0 else []
+            self.on_result(result, follow_ups)
+            self._add(follow_ups)
         return bool(finished)
 
     def _print_progress(self, text: str) -> None:
