@@ -1,8 +1,9 @@
 import ApusMutator
 import ApusPrimitives
-import ApusSimulator
 import ApusTaskLedger
 import Testing
+
+@testable import ApusSimulator
 
 @Suite(.secondTier) struct DiskPayloadTests {
     private func makeCluster(nodes: Int = 1, cacheBytes: Int = 0, diskBytes: Int = .max) throws -> APICluster {
@@ -64,6 +65,15 @@ import Testing
             pages.append(try cluster.request("GET", path + "&cursor=\(next)"))
         }
         #expect(pages.count > 1 && pages.count { $0["tasks"]?.contains(needle) == true } == 1)
+    }
+
+    @Test func aVisibilityTimeoutDoesNotEndDuringASlowRead() throws {
+        let cluster = try makeCluster()
+        try cluster.createQueue("q")
+        let id = try cluster.send(String(repeating: "m", count: 200), to: "q")
+        cluster.world.nodes[0].disk.settings.syncLatency = .milliseconds(1200)
+        let messages = try cluster.receive(from: "q", visibility: 1)
+        #expect(messages.map(\.id) == [id] && messages.first?.receiveCount == 1)
     }
 
     @Test func aDamagedPayloadIsFetchedAndTheJournalIsRewritten() throws {

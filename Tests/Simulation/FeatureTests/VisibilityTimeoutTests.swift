@@ -35,6 +35,18 @@ import Testing
         try expectReturn(at: start + .seconds(20))
     }
 
+    @Test(arguments: [false, true]) func timeoutCountsFromTheDelivery(ownerIsKilled: Bool) throws {
+        for node in cluster.world.nodes { node.disk.stall.begin(.writes) }
+        cluster.world.schedule(after: .milliseconds(900)) { [world = cluster.world] in
+            for node in world.nodes { node.disk.stall.endAll() }
+        }
+        let delivery = cluster.world.now + .milliseconds(900)
+        _ = try receive(visibility: 10)
+        cluster.world.run(for: .milliseconds(100))
+        if ownerIsKilled { try cluster.killOwner(of: id) }
+        try expectReturn(at: delivery + .seconds(10))
+    }
+
     @Test(arguments: [(5, 60), (43_200, 15)]) func changedDeadlineSurvivesFailover(first: Int, changed: Int) throws {
         let message = try receive(visibility: first)
         let start = cluster.world.now

@@ -208,9 +208,8 @@ struct WorkerLeaseTracker: Sendable {
         /// The sequence number of the ledger entry that last changed the lease's duration, or 0 if the duration has not
         /// changed.
         var durationChangeSequence: UInt64 = 0
-        /// The sequence number of the `leased` entry, before whose commit the worker does not have the task. It is 0 if
-        /// an earlier owner granted the lease.
-        var grantSequence: UInt64 = 0
+        /// Whether the lease has not been sent yet, because it waits for its commit or a payload. No deadline applies then.
+        var awaitsDelivery = false
         var isPrefetched = false
         /// Whether `expiresAt` is the lease's recorded deadline, which no renewal changes.
         var isFixed = false
@@ -271,6 +270,16 @@ struct WorkerLeaseTracker: Sendable {
         restartDeadlines(of: attempt, timeout: timeout, at: now)
         update(attempt.id) { $0.awaitsStart = false }
         return tracked.isWaiting
+    }
+
+    /// Returns the lease, or nil if it has ended or was delivered before.
+    mutating func markDelivered(_ attempt: AttemptID) -> TrackedLease? {
+        guard var tracked = trackedLeases[attempt.id], tracked.awaitsDelivery, tracked.lease.attempt == attempt else {
+            return nil
+        }
+        tracked.awaitsDelivery = false
+        trackedLeases[attempt.id] = tracked
+        return tracked
     }
 
     mutating func markWaiting(_ id: TaskID) { update(id) { ($0.isWaiting, $0.timedOutAt) = (true, nil) } }

@@ -65,7 +65,7 @@ final class WorkerLeaseServer {
                 return reply(nil)
             }
             queue.loadPayloads(forDeliveryOf: tasks) { [self] tasks in
-                queue.owner.restartDeadlines(of: tasks, grantedAt: grantedAt, deliveredAt: node.now)
+                if queue.owner.recordDelivery(of: tasks, grantedAt: grantedAt, at: node.now) { queue.scheduleTurn() }
                 queue.failovers.recordTaskStarts(in: tasks.lazy.map(\.ledger), at: node.timestamp)
                 let offers = readyTaskOffers(for: leaseRequest, from: workerNode, afterLeasing: tasks, on: queue)
                 reply(

@@ -15,9 +15,7 @@ import Testing
         request.prefetch = prefetch
         request.preferredTasks = ids
         defer { harness.commitPendingEntries() }
-        return harness.owner.leaseTasks(
-            for: request, as: holder, via: Sample.me.name, maxBytes: 1 << 20, at: harness.now,
-            timestamp: Sample.timestamp)
+        return harness.deliverTasks(for: request, as: holder)
     }
 
     private func report(_ assignment: Assignment, _ outcome: AttemptOutcome) {

@@ -30,9 +30,9 @@ import Testing
         at contactNode: NodeName = Sample.me.name
     ) -> [WorkerLease] {
         let holder = NodeID(name: worker, generation: Generation(secret))
-        return harness.owner.leaseTasks(
-            for: request, as: holder, via: contactNode, maxBytes: 1 << 20, at: harness.now, timestamp: Sample.timestamp
-        ).map { WorkerLease(attempt: $0.attempt, holder: holder) }
+        return harness.deliverTasks(for: request, as: holder, via: contactNode).map {
+            WorkerLease(attempt: $0.attempt, holder: holder)
+        }
     }
 
     private static func renewLeases(
@@ -137,6 +137,22 @@ import Testing
         #expect(record.status == .pending && record.interruptions == 1 && record.failures == 0)
         #expect(Self.renewLeases(harness, Self.makeRequest([lease])) == [StoppedLease(lease, .lost)])
         #expect(harness.owner.firstInvariantViolation() == nil)
+    }
+
+    @Test func leaseRunsFromItsDeliveryHoweverLongThePayloadTakes() throws {
+        let harness = OwnerHarness()
+        var spec = Self.makeSpec()
+        spec.delivery = .atMostOnce
+        let (id, grantedAt) = (try harness.submit(spec)[0], harness.now)
+        let tasks = harness.owner.leaseTasks(
+            for: Self.makeRequest(wanted: 1), as: Sample.thief, via: Sample.me.name, maxBytes: 1 << 20, at: grantedAt,
+            timestamp: Sample.timestamp)
+        harness.commitPendingEntries()
+        harness.now += .seconds(31)
+        harness.fireDueTimers()
+        #expect(harness.status(id) == .processing)
+        harness.owner.recordDelivery(of: tasks, grantedAt: grantedAt, at: harness.now)
+        #expect(harness.nextTimerDeadline == harness.now + .seconds(30))
     }
 
     /// A worker gets a shorter lease duration once its connection has closed.

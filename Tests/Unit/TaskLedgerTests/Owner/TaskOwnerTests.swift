@@ -100,6 +100,17 @@ final class OwnerHarness {
         owner.stepDown(asPrimaryOf: Sample.ledger, into: &effects)
         return effects.compactMap { if case .deposed(let copy) = $0 { copy } else { nil } }.last
     }
+
+    /// Leases tasks to a worker, which gets them at once.
+    func deliverTasks(for request: WorkerLeaseRequest, as holder: NodeID, via contactNode: NodeName = Sample.me.name)
+        -> [Assignment]
+    {
+        let tasks = owner.leaseTasks(
+            for: request, as: holder, via: contactNode, maxBytes: 1 << 20, at: now, timestamp: Sample.timestamp)
+        owner.recordDelivery(of: tasks, grantedAt: now, at: now)
+        return tasks
+    }
+
     func commitPendingEntries() { owner.applyCommitsWithInstantSync(into: &effects) }
     func adopt(_ tail: [LedgerEntry]) {
         owner.adoptDivergedEntries(tail, into: Sample.ledger, at: now, effects: &effects)

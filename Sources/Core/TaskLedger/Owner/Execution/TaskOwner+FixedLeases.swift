@@ -10,8 +10,8 @@ import ApusPrimitives
 /// | the task's timeout | applies | does not apply |
 /// | cancellation | waits for the worker to stop | finishes the task immediately |
 extension TaskOwner {
-    /// Moves the deadline of a fixed lease to an earlier or later time. The caller must wait for the commit (see
-    /// `ledgersWithUncommittedDurationChanges`).
+    /// Moves the deadline of a fixed lease to an earlier or later time. Its holder's request must wait for the
+    /// commit (see `ledgersWithUncommittedDurationChanges`).
     mutating func changeDeadline(
         ofFixedLease lease: Lease, of record: TaskRecord, to deadline: Instant, inLedgerAt index: Int, at now: Instant
     ) {

@@ -20,7 +20,7 @@ extension TaskOwner {
     // MARK: Granting leases
 
     /// Leases the highest-ranked matching tasks to a worker. The leases must be committed before the worker receives
-    /// them.
+    /// them, and do not expire until `recordDelivery` is called.
     ///
     /// - Parameter holder: The worker's name, with a new generation for this grant.
     /// - Returns: The new leases. Those after the first `leaseRequest.wanted` are prefetched.
@@ -59,7 +59,6 @@ extension TaskOwner {
             appendLease(lease, of: record, inLedgerAt: index, at: now)
             trackWorkerLease(
                 lease, of: assignment.attempt, spec: record.spec, at: now, contactNode: contactNode,
-                grantSequence: ledgers[index].primary.copy.last.sequence,
                 isPrefetched: assignments.count >= leaseRequest.wanted)
             assignments.append(assignment)
         }
@@ -144,16 +143,16 @@ extension TaskOwner {
 
     // MARK: Tracking leases
 
-    /// - Parameter isPrefetched: Nil if that is unknown, because an earlier owner granted the lease.
+    /// - Parameter isPrefetched: Nil unless the lease is being granted.
     mutating func trackWorkerLease(
         _ lease: Lease, of attempt: AttemptID, spec: TaskSpec, at now: Instant, contactNode: NodeName? = nil,
-        grantSequence: UInt64 = 0, isPrefetched: Bool? = nil
+        isPrefetched: Bool? = nil
     ) {
         guard let duration = lease.workerLeaseMilliseconds else { return }
         var tracked = WorkerLeaseTracker.TrackedLease(
             lease: WorkerLease(attempt: attempt, holder: lease.holder), duration: .milliseconds(Int64(duration)),
             expiresAt: now + .milliseconds(Int64(duration)), attemptDeadline: now + .milliseconds(Int64(spec.timeout)),
-            contactNode: contactNode, grantSequence: grantSequence)
+            contactNode: contactNode, awaitsDelivery: isPrefetched != nil)
         tracked.isPrefetched = isPrefetched == true
         tracked.awaitsStart = !lease.isStarted && (isPrefetched ?? (spec.delivery == .atLeastOnce))
         if let deadline = lease.deadline {
@@ -165,14 +164,29 @@ extension TaskOwner {
         updateLeaseTimer(for: attempt)
     }
 
-    /// Gives a worker the full duration and timeout of leases whose delivery was delayed, for example by a stalled disk.
-    public mutating func restartDeadlines(of assignments: [Assignment], grantedAt: Instant, deliveredAt now: Instant) {
-        guard now - grantedAt > Limits.negligibleDeliveryDelay else { return }
+    /// Starts the deadlines of leases that are being sent to their holder, which gets their full duration and timeout
+    /// however long the commit and the payloads took.
+    ///
+    /// - Returns: Whether an entry or a timer has changed.
+    @discardableResult
+    public mutating func recordDelivery(of assignments: [Assignment], grantedAt: Instant, at now: Instant) -> Bool {
+        let isDelayed = now - grantedAt > Limits.negligibleDeliveryDelay
+        var hasChanged = false
         for assignment in assignments {
-            leases.workers.restartDeadlines(
-                of: assignment.attempt, timeout: .milliseconds(Int64(assignment.spec.timeout)), at: now)
+            guard let tracked = leases.workers.markDelivered(assignment.attempt), isDelayed || tracked.timer == nil
+            else { continue }
+            hasChanged = true
+            if !tracked.isFixed {
+                leases.workers.restartDeadlines(
+                    of: assignment.attempt, timeout: .milliseconds(Int64(assignment.spec.timeout)), at: now)
+            } else if isDelayed, let index = ledgerIndex(of: assignment.ledger), let record = task(assignment.id),
+                let lease = record.lease
+            {
+                changeDeadline(ofFixedLease: lease, of: record, to: now + tracked.duration, inLedgerAt: index, at: now)
+            }
             updateLeaseTimer(for: assignment.attempt)
         }
+        return hasChanged
     }
 
     private mutating func updateLeaseTimer(for attempt: AttemptID) {
@@ -355,14 +369,13 @@ extension TaskOwner {
         of record: TaskRecord, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
     ) {
         guard let tracked = leases.workers.takeLeaseIfTimerIsDue(of: record.id, at: now), let lease = record.lease,
-            lease.token == tracked.lease.attempt.token
+            lease.token == tracked.lease.attempt.token, !tracked.awaitsDelivery
         else { return }
         if tracked.isFixed {
             interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
-        } else if isPaused || tracked.grantSequence > ledgers[index].primary.committed {
-            // A paused node may be partitioned, while the worker renews the lease with a new owner. An uncommitted lease
-            // has not reached the worker yet.
+        } else if isPaused {
+            // A paused node may be partitioned, while the worker renews the lease with a new owner.
             leases.workers.postponeDeadlines(of: record.id, to: now + Limits.pausedLeaseCheckInterval)
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if now < tracked.nextDeadline {

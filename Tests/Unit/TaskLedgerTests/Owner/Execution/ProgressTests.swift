@@ -9,9 +9,7 @@ import Testing
 
     private static func leaseTask(_ harness: OwnerHarness) throws -> AttemptID {
         let request = WorkerLeaseRequest(worker: worker.name, leaseMilliseconds: 5000, wanted: 1, taskTypes: ["t"])
-        let assignments = harness.owner.leaseTasks(
-            for: request, as: worker, via: Sample.me.name, maxBytes: 1 << 20, at: harness.now,
-            timestamp: Sample.timestamp)
+        let assignments = harness.deliverTasks(for: request, as: worker)
         return try #require(assignments.first).attempt
     }
 
