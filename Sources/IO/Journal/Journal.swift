@@ -239,7 +239,8 @@ public final class Journal {
             segments: disk.segments.count + disk.obsolete.count, bufferedBytes: bufferedBytes,
             bytesWritten: counters.bytes, groups: counters.groups, records: counters.records, syncs: counters.syncs,
             snapshots: counters.snapshots, outOfSpaceErrors: counters.outOfSpaceErrors, lastSync: counters.lastSync,
-            maxSyncTime: counters.maxSyncTime, averageSyncTime: counters.averageSyncTime, isFull: isFull,
+            maxSyncTime: counters.maxSyncTime, averageSyncTime: counters.averageSyncTime,
+            lastSyncTime: counters.lastSyncTime, isFull: isFull,
             failure: failure, pendingSince: actionStartedAt)
     }
 

@@ -88,6 +88,8 @@ public struct JournalStatus: Hashable, Sendable {
     public var maxSyncTime: Duration = .zero
     /// The moving average of recent sync times.
     public var averageSyncTime: Duration = .zero
+    /// The duration of the latest sync.
+    public var lastSyncTime: Duration = .zero
     public var isFull: Bool
     /// The error that stopped the journal. Nil while the journal is healthy.
     public var failure: SystemError?

@@ -530,7 +530,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         at now: Instant, isConnected: (NodeName) -> Bool, roundTripAllowance: (NodeName) -> Duration = { _ in .zero },
         into effects: inout [ReplicationEffect]
     ) {
-        slowSecondaries.pauseDetectionIfLocalDiskIsSlow(
+        slowSecondaries.recordLocalProgress(
             durableSequence: durable, hasUnsyncedEntries: awaitsDurability, at: now)
         slowSecondaries.removeLateResponseCounts(exceptFor: followers.map(\.holder.name))
         for index in followers.indices.reversed() {

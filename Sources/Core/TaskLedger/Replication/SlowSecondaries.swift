@@ -4,7 +4,7 @@ public import ApusPrimitives
 /// replaced.
 ///
 /// A replica is slow if most of its recent responses took longer than `Limits.slowResponseThreshold` plus the network
-/// round trip. A slow replica is not chosen again for a while, so the placement stops changing if the replacement is no
+/// round trip. The caller leaves out responses that the primary's own disk would explain. A slow replica is not chosen again for a while, so the placement stops changing if the replacement is no
 /// better.
 struct SlowSecondaries: Sendable {
     private var counts: [NodeName: Int] = [:]  // Bound: one entry per follower.
@@ -12,7 +12,6 @@ struct SlowSecondaries: Sendable {
     /// The progress of this node's own journal: the last synced sequence number, and since when that number has been
     /// unchanged. Nil while the journal has no unsynced entries.
     private var localSync: (durable: UInt64, since: Instant)?
-    private var localDiskSlowUntil = Instant.zero
     private var sharedStallUntil = Instant.zero
     /// The nodes that stopped responding although they were connected.
     var failed = AvoidedNodes()
@@ -27,22 +26,18 @@ struct SlowSecondaries: Sendable {
         guard isLate || !counts.isEmpty else { return }
         let count = min(max(counts[name, default: 0] + (isLate ? 1 : -1), 0), 2 * Limits.slowResponseCount)
         counts[name] = count == 0 ? nil : count
-        guard count >= Limits.slowResponseCount, now >= localDiskSlowUntil else { return }
+        guard count >= Limits.slowResponseCount else { return }
         counts[name] = nil
         slowReplicas.removeAll { $0.name == name || $0.until <= now }
         slowReplicas.append((name, now + Limits.slowSecondaryCooldown))
         if slowReplicas.count > Limits.replicas { slowReplicas.removeFirst() }
     }
 
-    /// Pauses the detection of slow replicas while the primary's own disk is slow, because replacing a replica would
-    /// then not speed up commits.
-    mutating func pauseDetectionIfLocalDiskIsSlow(durableSequence: UInt64, hasUnsyncedEntries: Bool, at now: Instant) {
+    /// Records the progress of the primary's own journal, to notice when its disk stalls.
+    mutating func recordLocalProgress(durableSequence: UInt64, hasUnsyncedEntries: Bool, at now: Instant) {
         guard hasUnsyncedEntries else { return localSync = nil }
         guard let localSync, localSync.durable == durableSequence else {
             return self.localSync = (durableSequence, now)
-        }
-        if now - localSync.since > Limits.slowResponseThreshold {
-            localDiskSlowUntil = now + Limits.slowLocalDiskCooldown
         }
         if now - localSync.since > Limits.replicaTimeout * 3 / 4 {
             sharedStallUntil = max(sharedStallUntil, now + min(now - localSync.since, Limits.sharedStallTolerance))
@@ -75,6 +70,4 @@ extension Limits {
     static let slowResponseCount = 5
     /// How long a node whose replica was slow is avoided when nodes are chosen for new replicas.
     static let slowSecondaryCooldown = Duration.seconds(600)
-    /// How long the detection of slow replicas is paused after the primary's own disk was slow.
-    static let slowLocalDiskCooldown = Duration.seconds(10)
 }

@@ -65,7 +65,7 @@ extension Journal {
         syncTimer?.cancel()
         syncTimer = nil
         counters.syncs += 1
-        counters.lastSync = scheduler.now
+        (counters.lastSync, counters.lastSyncTime) = (scheduler.now, duration)
         counters.maxSyncTime = max(counters.maxSyncTime, duration)
         counters.averageSyncTime = counters.syncs == 1 ? duration : (counters.averageSyncTime * 7 + duration) / 8
         counters.syncTimes.add(duration)

@@ -126,5 +126,6 @@ struct Counters {
     var maxSyncTime: Duration = .zero
     /// The exponential moving average of sync times.
     var averageSyncTime: Duration = .zero
+    var lastSyncTime: Duration = .zero
     var syncTimes = Histogram(bounds: [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5])
 }

@@ -68,10 +68,12 @@ final class ReplicaPlacement {
         // Dropped: the error, which `ReplicationSender` logs.
         guard case .success(.held) = result else { return }
         // A request can wait for two syncs, so a replica whose disk is as fast as this node's must not count as slow.
+        // The latest sync counts too, because the average lags when shared storage slows down.
         let now = node.now
         guard
             now - sentAt <= Limits.slowResponseThreshold
-                || now - sentAt > node.ledgerWriter.onLoop({ $0.status.averageSyncTime }) * 3
+                || now - sentAt > node.ledgerWriter.onLoop({ max($0.status.averageSyncTime, $0.status.lastSyncTime) })
+                    * 3
         else { return }
         queue.owner.recordResponseTime(ofReplica: name, of: ledger, sentAt: sentAt, at: now)
     }

@@ -27,22 +27,6 @@ import Testing
         #expect(!slow.isMarkedSlow(name, at: now + Limits.slowSecondaryCooldown))
     }
 
-    @Test func secondariesAreNotMarkedSlowWhileTheLocalDiskIsSlow() {
-        var slow = SlowSecondaries()
-        slow.pauseDetectionIfLocalDiskIsSlow(durableSequence: 7, hasUnsyncedEntries: true, at: .zero)
-        slow.pauseDetectionIfLocalDiskIsSlow(
-            durableSequence: 7, hasUnsyncedEntries: true,
-            at: Instant.zero + Limits.slowResponseThreshold + .milliseconds(1))
-        func isSlowAfterSlowResponses(at now: Instant) -> Bool {
-            for _ in 0..<Limits.slowResponseCount {
-                slow.recordResponse(from: name, after: .seconds(1), roundTripAllowance: .zero, at: now)
-            }
-            return slow.isMarkedSlow(name, at: now)
-        }
-        #expect(!isSlowAfterSlowResponses(at: Instant.zero + .seconds(5)))
-        #expect(isSlowAfterSlowResponses(at: Instant.zero + .seconds(20)))
-    }
-
     @Test func slowSecondaryIsReplacedByAnotherNode() throws {
         let candidates = ["b", "c", "d"].map { Sample.replica($0) }
         let harness = OwnerHarness(secondaries: [candidates[0]])

@@ -68,10 +68,11 @@ struct ImpairmentDrills {
         guard holders.count > 1, let victim = cluster.nodes.first(where: { $0.name == holders.last }) else {
             throw Violation(.notBackInService, "node \(owner.index) stored a task on \(holders)", at: now)
         }
-        // A disk is slow from 200 ms on, plus the allowance for a slow network.
-        let path = cluster.world.settings.network.path
+        // A disk is slow from 200 ms and three times the owner's mean on, plus the allowance for a slow network.
+        let (path, disk) = (cluster.world.settings.network.path, cluster.world.settings.disk)
         let latency =
-            Duration.milliseconds(cluster.random.drawLogUniform(in: 230...1600)) + (path.latency + path.jitter) * 8
+            max(.milliseconds(cluster.random.drawLogUniform(in: 230...1600)), (disk.syncLatency + disk.jitter) * 4)
+            + (path.latency + path.jitter) * 8
         cluster.log("node \(victim.index), a secondary of node \(owner.index), takes \(latency) to sync")
         cluster.groundTruth.machines[victim.index].activeDiskFaults += 1
         victim.disk.settings.syncLatency = latency
