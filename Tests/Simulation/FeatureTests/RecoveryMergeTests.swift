@@ -117,6 +117,48 @@ import Testing
         #expect(try statuses(of: ids, in: cluster) == ["pending"])
     }
 
+    @Test func nodeThatHasLostItsViewDoesNotImportADeletedLedger() throws {
+        let cluster = try APICluster(nodes: 6) { ($0.usesSeparateMachines, $0.shardMoveDelay) = (true, .zero) }
+        let nodes = cluster.world.nodes
+        for node in nodes.dropFirst(2) { node.crash(.kill) }
+        try cluster.wait(for: "the recovery", upTo: .seconds(60)) {
+            try cluster.request("POST", "/api/cluster/recover", at: 0).status == 200
+        }
+        for node in nodes.dropFirst(2) { node.start() }
+        cluster.world.run(for: .seconds(30))
+        try cluster.waitUntilReplicated()
+
+        let id = try #require(TaskID(try cluster.submit(#""result_ttl": 1"#, at: 5)))
+        func findLedger() throws -> LedgerAssignment? {
+            try cluster.newestView.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }
+        }
+        func findSecondary() throws -> SimulatedNode {
+            let name = try findLedger()?.secondaries.first?.name
+            return try #require(nodes.first { $0.name == name })
+        }
+        let secondary = try findSecondary()
+        secondary.crash(.kill)
+        try cluster.waitUntilReplicated()
+        try #require(try cluster.runReadyTasks().count == 1)
+
+        // The founder gets another ledger, because its own is unavailable when it returns with an empty disk.
+        let lastReplica = try findSecondary()
+        for node in [nodes[5], lastReplica] { node.crash(.kill) }
+        nodes[5].loseDisk()
+        for node in [nodes[5], lastReplica] {
+            cluster.world.run(for: .seconds(15))
+            node.start()
+        }
+        try cluster.wait(for: "the ledger's deletion", upTo: .seconds(120)) { try findLedger() == nil }
+
+        for name in ["view", "view.copy"] { secondary.disk.damageFile(named: name, with: .removal) }
+        try #require(try secondary.repairDataDirectory())
+        secondary.start()
+        cluster.world.run(for: .seconds(10))
+        try cluster.waitUntilReplicated()
+        #expect(try cluster.runReadyTasks() == [])
+    }
+
     @Test(arguments: [2, 3]) func idempotencyKeysAreMerged(nodes: Int) throws {
         let cluster = try makeCluster(nodes: nodes)
         var keys = Array(0..<45)

@@ -77,13 +77,16 @@ extension Replicas {
     /// A replica is marked by giving it an artificially high term. That term is written to the journal, in case this
     /// process exits before all tasks are moved.
     func markUnlistedReplicasOrphaned(by view: View, after previousView: View?) {
-        // A node that has lost its view must assume that it has missed any forced view.
-        let threshold = previousView.map { $0.number &+ Limits.forcedFailoverTermGap } ?? Limits.forcedJump
-        guard view.number >= threshold else { return }
+        guard view.number >= max(Limits.forcedJump, (previousView?.number ?? 0) &+ Limits.forcedFailoverTermGap),
+            let lowestTerm = view.ledgers.map(\.term).min()
+        else { return }
         var records: [JournalRecord] = []
-        for id in replicas.keys.indexSorted()
-        where view.ledger(id) == nil && (previousView != nil || id < view.nextLedger) {
-            guard let last = replicas[id]?.copy.last.term else { continue }
+        for id in replicas.keys.indexSorted() where view.ledger(id) == nil {
+            // A node that has lost its view compares terms instead, because a forced view raises all of them. Without such
+            // a gap, the ledger was deleted after its tasks had finished.
+            guard let last = replicas[id]?.copy.last.term,
+                previousView != nil || id < view.nextLedger && Self.wasViewForced(before: lowestTerm, after: last)
+            else { continue }
             sealReplica(id, withTerm: Term(last.rawValue &+ Limits.forcedJump), appendingTo: &records)
         }
         writeToJournal(records)
