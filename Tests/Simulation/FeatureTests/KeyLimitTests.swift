@@ -261,12 +261,33 @@ import Testing
         #expect(try submit(1, key: "b", second) != unlimited && leaseAdmittedTasks().count == 3)
     }
 
-    @Test func repeatWithAStartTimeIsRecognizedLongAfterLimitsAreRemoved() throws {
+    @Test(arguments: [["null"], ["null", #"{"concurrency": 9}"#]])
+    func repeatsThatAreInFlightDuringTheChangeCreateOneTask(changes: [String]) throws {
+        var path = cluster.world.network.pathSettings(from: 0, to: 1)
+        path.latency = .milliseconds(10)
+        cluster.world.network.setAllPaths(path)
+        for limits in changes.dropLast() { try #require(try setLimits(limits).status == 200) }
+        let change = try cluster.startRequest("PATCH", "/api/queues/crawl", #"{"per_key": \#(changes.last!)}"#, at: 0)
+        var repeats: [[ResponseBox<APICluster.Response>]] = []
+        while change.value == nil {
+            let fields = #""queue": "crawl", "fairness_key": "a", "idempotency_key": "i\#(repeats.count)""#
+            repeats.append(
+                try (0..<3).map {
+                    try cluster.startRequest("POST", "/api/tasks", #"{"task_type": "work", \#(fields)}"#, at: $0)
+                })
+            cluster.world.run(for: .milliseconds(3))
+        }
+        try cluster.wait(for: "the responses") { repeats.joined().allSatisfy { $0.value != nil } }
+        #expect(repeats.joined().compactMap(\.value).filter { $0.status >= 300 }.map(\.text) == [])
+        #expect(repeats.count { Set($0.map { $0.value?["id"] }).count > 1 } == 0)
+    }
+
+    @Test(arguments: [390, 405]) func repeatWithAStartTimeIsRecognizedLongAfterLimitsAreRemoved(seconds: Int) throws {
         let start = Timestamp(milliseconds: Int64(cluster.world.nodes[0].clock.microsecondsSince1970 / 1000) + 400_000)
         let fields = #", "idempotency_key": "i", "idempotency_window": 10, "run_at": "\#(start.rfc3339)""#
         let first = try submit(1, key: "a", fields)
         try #require(try setLimits("null").status == 200)
-        for node in cluster.world.nodes { node.clock.jumpWallClock(by: .seconds(390)) }
+        for node in cluster.world.nodes { node.clock.jumpWallClock(by: .seconds(seconds)) }
         #expect(try submit(1, key: "a", fields) == first)
     }
 

@@ -63,7 +63,8 @@ import Testing
     @Test func requestRoundTripsAndUnequalListsAreRejected() throws {
         var spec = TaskSpec(type: "echo", orderingKey: "o")
         spec.idempotency = TaskSpec.Idempotency(key: "k", body: BodyDigest(high: 1, low: 2), window: 1000)
-        let request = KeyedRequest(home: LedgerID(7), ids: [Self.task], isResend: [true], specs: [spec])
+        var request = KeyedRequest(home: LedgerID(7), ids: [Self.task], isResend: [true], specs: [spec])
+        request.scopeVersion = .max
         let bytes = Self.encode { $0.writeKeyedRequest(request) }
         #expect(try Self.decode(bytes) { reader throws(WireError) in try reader.readKeyedRequest() } == request)
         var unequal = request

@@ -163,6 +163,7 @@ public struct TaskSpec: Hashable, Sendable {
         var submittedBy: String?
         var unknownFields: [UInt8] = []
         var isRoutedByFairnessKey = false
+        var hasPastStartTime = false
         var extendedFields = Boxed<ExtendedFields>()
         var relations = Boxed<Relations>()
     }
@@ -212,6 +213,13 @@ public struct TaskSpec: Hashable, Sendable {
     public var isRoutedByFairnessKey: Bool {
         get { optionalFields.readField { $0.isRoutedByFairnessKey } ?? false }
         set { updateOptionalFields(isSettingDefault: !newValue) { $0.isRoutedByFairnessKey = newValue } }
+    }
+
+    /// Whether a submission with idempotency and fairness keys has a `run_at` that has passed, so that it may repeat a task
+    /// from long ago. The submitting node clears this flag, which is not encoded.
+    public var hasPastStartTime: Bool {
+        get { optionalFields.readField { $0.hasPastStartTime } ?? false }
+        set { updateOptionalFields(isSettingDefault: !newValue) { $0.hasPastStartTime = newValue } }
     }
 
     /// The URL that receives a webhook when the task finishes, or nil for no webhook. See `TaskOwner+Webhooks.swift`.

@@ -11,6 +11,8 @@ public struct KeyedRequest: Hashable, Sendable {
     /// For each task, whether an earlier request to this ledger carried the same task ID and got no response.
     public var isResend: [Bool]
     public var specs: [TaskSpec]
+    /// Identifies the scopes of the idempotency keys by which the tasks were routed. Nil if no scope depends on settings.
+    public var scopeVersion: UInt64?
 
     public init(home: LedgerID, ids: [TaskID], isResend: [Bool], specs: [TaskSpec]) {
         self.home = home
@@ -75,6 +77,7 @@ extension ByteWriter {
         writeArray(value.ids) { $0.writeTaskID($1) }
         writeArray(value.isResend) { $0.writeBool($1) }
         writeArray(value.specs) { $0.writeTaskSpec($1) }
+        writeField(1, value.scopeVersion) { $0.writeVarint($1) }
     }
 
     public mutating func writeKeyedReply(_ value: KeyedReply) {
@@ -161,8 +164,9 @@ extension ByteReader {
         }
     }
 
+    /// Reads a request that must be the last value of its message.
     public mutating func readKeyedRequest() throws(WireError) -> KeyedRequest {
-        let request = KeyedRequest(
+        var request = KeyedRequest(
             home: try readLedgerID(),
             ids: try readTaskIDs(upTo: Limits.batchTasks, "ids"),
             isResend: try readArray(upTo: Limits.batchTasks, "resend flags") { reader throws(WireError) in
@@ -171,6 +175,10 @@ extension ByteReader {
             specs: try readTaskSpecs(upTo: Limits.batchTasks, "tasks"))
         guard request.ids.count == request.specs.count, request.isResend.count == request.specs.count else {
             throw .invalid("tasks with keys")
+        }
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
+            if number == 1 { request.scopeVersion = try reader.readVarint() }
+            return number == 1
         }
         return request
     }

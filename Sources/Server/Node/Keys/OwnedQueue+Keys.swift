@@ -26,7 +26,10 @@ extension OwnedQueue {
         else {
             return reply(.unavailable)
         }
-        guard !mover.isQuiescing(request.home) else { return reply(.moving) }
+        guard !mover.isQuiescing(request.home),
+            request.scopeVersion == nil
+                || request.scopeVersion == view?.settings.idempotencyScopeVersion(of: request.specs)
+        else { return reply(.moving) }
         guard !node.isDiskFull else {
             return reply(.diskFull(directory: node.configuration.dataDirectory))
         }

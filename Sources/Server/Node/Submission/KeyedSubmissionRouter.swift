@@ -16,6 +16,9 @@ import ApusWire
 /// A workflow with a key is routed in the same way, as a single unit.
 struct KeyedSubmissionRouter: Sendable {
     let node: NodeContext
+    /// The settings from which the caller took the scopes of the idempotency keys, if any depend on them. The router gives
+    /// up on a task whose scope has changed since.
+    var scopes: ClusterSettings?
 
     /// One task or workflow that has a key. This is a class because submissions are copied while they are sorted into
     /// batches.
@@ -160,6 +163,11 @@ struct KeyedSubmissionRouter: Sendable {
             next.sort { $0.position < $1.position }
             waiting = next
             guard !waiting.isEmpty, node.now < deadline, !Task.isCancelled else { break }
+            waiting.removeAll { item in
+                guard let scopes, node.hasIdempotencyScopeChanged(of: item.spec, since: scopes) else { return false }
+                recordOutcome(item, .rejected(.unavailable("\(reason); try again")))
+                return true
+            }
             // A stalled or isolated node would not learn where the key has moved.
             if let fault = await node.queue.faultReason {
                 reason = fault
@@ -266,6 +274,7 @@ struct KeyedSubmissionRouter: Sendable {
                 request.specs.append(item.spec)
             }
         }
+        request.scopeVersion = scopes?.idempotencyScopeVersion(of: request.specs)
         guard name == node.name || home.isAvailable(in: view) && node.links.peers[name] != nil else {
             return .tryAgain("\(name), which owns the task's idempotency, ordering or deduplication key, is down")
         }

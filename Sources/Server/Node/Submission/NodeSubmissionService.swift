@@ -14,6 +14,10 @@ import ApusViews
 /// "nothing was accepted" could submit the work again under another key.
 struct NodeSubmissionService: SubmissionService {
     let node: NodeContext
+    /// The settings by which the current submission is routed. Nil if none of its tasks has a fairness key.
+    var scopes: ClusterSettings?
+
+    private var keyRouter: KeyedSubmissionRouter { KeyedSubmissionRouter(node: node, scopes: scopes) }
 
     var signsCallbacks: Bool { node.configuration.signsCallbacks }
 
@@ -23,13 +27,35 @@ struct NodeSubmissionService: SubmissionService {
     }
 
     func resubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
-        let specs = routedByFairnessKey(specs)
-        var outcomes: [SubmissionOutcome]
-        if specs.contains(where: mayRepeatTaskInOtherScope) {
-            outcomes = await validateAndSubmit(specs, except: await outcomesInOtherScope(of: specs))
-        } else {
-            outcomes = await validateAndSubmit(specs)
+        let outcomes = await submitUnderCurrentSettings(specs)
+        for case .rejected(let rejection) in outcomes { node.meters.countRejection(rejection) }
+        return outcomes
+    }
+
+    /// Starts again for the tasks that got no decision because the scope of their idempotency key changed meanwhile.
+    private func submitUnderCurrentSettings(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+        guard specs.contains(where: { $0.fairnessKey != nil }) else { return await routeAndSubmit(specs) }
+        let scopes = node.settings ?? ClusterSettings()
+        var outcomes = await Self(node: node, scopes: scopes).routeAndSubmit(specs)
+        let outdated = outcomes.indices.filter {
+            outcomes[$0].isUndecided && node.hasIdempotencyScopeChanged(of: specs[$0], since: scopes)
         }
+        guard !outdated.isEmpty else { return outcomes }
+        for (index, outcome) in zip(outdated, await submitUnderCurrentSettings(outdated.map { specs[$0] })) {
+            // A task that may have been accepted must not be reported as definitely rejected.
+            if case .rejected(.keyPending) = outcomes[index], case .rejected(.unavailable) = outcome { continue }
+            outcomes[index] = outcome
+        }
+        return outcomes
+    }
+
+    private func routeAndSubmit(_ submitted: [TaskSpec]) async -> [SubmissionOutcome] {
+        let specs = scopes == nil ? submitted : submitted.map(routedByFairnessKey)
+        let positions = scopes == nil ? [] : submitted.indices.filter { mayRepeatTaskInOtherScope(submitted[$0]) }
+        var outcomes =
+            if positions.isEmpty { await validateAndSubmit(specs) } else {
+                await validateAndSubmit(specs, except: await outcomesInOtherScope(of: specs, at: positions))
+            }
         outcomes = await node.admittingContinuations(among: specs, outcomes: outcomes) { await validateAndSubmit($0) }
         let invalid = outcomes.indices.filter { outcomes[$0].isValidationFailure && specs[$0].idempotency != nil }
         if !invalid.isEmpty {
@@ -37,7 +63,6 @@ struct NodeSubmissionService: SubmissionService {
                 outcomes[index] = earlier ?? outcomes[index]
             }
         }
-        for case .rejected(let rejection) in outcomes { node.meters.countRejection(rejection) }
         return outcomes
     }
 
@@ -82,7 +107,7 @@ struct NodeSubmissionService: SubmissionService {
     /// Looks up the idempotency keys of tasks, without accepting any. Returns nil for a key that is free, and otherwise
     /// the response to a repeat or a conflict. If a key's home is unreachable, the result is that rejection.
     private func earlierOutcomes(of specs: [TaskSpec]) async -> [SubmissionOutcome?] {
-        await node.keyRouter.submitKeyed(specs.map(\.idempotencyProbe)).map { outcome in
+        await keyRouter.submitKeyed(specs.map(\.idempotencyProbe)).map { outcome in
             switch outcome {
             case .accepted, .rejected(.keyConflict), .rejected(.unavailable), .rejected(.keyPending): outcome
             case .rejected: nil
@@ -93,23 +118,20 @@ struct NodeSubmissionService: SubmissionService {
     /// Returns whether the queue's limits per key were added or removed within the lifetime of the task's idempotency
     /// key. See `IdempotencyScopes.swift`.
     private func mayRepeatTaskInOtherScope(_ spec: TaskSpec) -> Bool {
-        guard spec.fairnessKey != nil, spec.orderingKey == nil, let window = spec.idempotency?.window else {
-            return false
-        }
+        guard spec.hasChangeableIdempotencyScope, let window = spec.idempotency?.window else { return false }
         // With `run_at`, the original's delay was longer than that of its repeat, by an unknown time.
         let lifetime = Duration.milliseconds(
-            Int64(clamping: (spec.delay > 0 ? Limits.horizonMilliseconds : 0) + window))
-        return node.settings?.hasIdempotencyScopeChanged(ofQueue: spec.queue, since: node.timestamp - lifetime) == true
+            Int64(clamping: (spec.delay > 0 || spec.hasPastStartTime ? Limits.horizonMilliseconds : 0) + window))
+        return scopes?.hasIdempotencyScopeChanged(ofQueue: spec.queue, since: node.timestamp - lifetime) == true
     }
 
     /// Returns the response to each task that repeats one in the other scope, or for which that cannot be ruled out.
-    private func outcomesInOtherScope(of specs: [TaskSpec]) async -> [SubmissionOutcome?] {
-        let positions = specs.indices.filter { mayRepeatTaskInOtherScope(specs[$0]) }
+    private func outcomesInOtherScope(of specs: [TaskSpec], at positions: [Int]) async -> [SubmissionOutcome?] {
         var probes = positions.map { specs[$0].idempotencyProbe }
         for index in probes.indices { probes[index].isRoutedByFairnessKey.toggle() }
         var outcomes = [SubmissionOutcome?](repeating: nil, count: specs.count)
         var unchecked: [Int] = []
-        for (position, outcome) in zip(positions, await node.keyRouter.submitKeyed(probes)) {
+        for (position, outcome) in zip(positions, await keyRouter.submitKeyed(probes)) {
             switch outcome {
             // The key is free, or belongs to a different request, perhaps with another fairness key.
             case .rejected(.late), .rejected(.keyConflict): continue
@@ -128,12 +150,11 @@ struct NodeSubmissionService: SubmissionService {
     func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice? { await node.queue.keyAdvice(after: specs) }
 
     /// Routes limited tasks to the home of their fairness key, where they can start without a request for credits.
-    private func routedByFairnessKey(_ specs: [TaskSpec]) -> [TaskSpec] {
-        var specs = specs
-        for index in specs.indices where node.hasKeyLimits(specs[index]) && specs[index].orderingKey == nil {
-            specs[index].isRoutedByFairnessKey = true
-        }
-        return specs
+    private func routedByFairnessKey(_ spec: TaskSpec) -> TaskSpec {
+        var spec = spec
+        if spec.hasPastStartTime { spec.hasPastStartTime = false }
+        if spec.orderingKey == nil, scopes?.hasKeyLimits(spec) == true { spec.isRoutedByFairnessKey = true }
+        return spec
     }
 
     /// Submits the tasks whose element of `decided` is nil, and returns the outcomes of all tasks.
@@ -228,8 +249,8 @@ struct NodeSubmissionService: SubmissionService {
 
     private func submitKeyedAndUnkeyedTasks(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         let keyed = specs.filter { $0.homeShard != nil }
-        if keyed.count == specs.count { return await node.keyRouter.submitKeyed(specs) }
-        async let keyedOutcomes = node.keyRouter.submitKeyed(keyed)
+        if keyed.count == specs.count { return await keyRouter.submitKeyed(specs) }
+        async let keyedOutcomes = keyRouter.submitKeyed(keyed)
         let others = await acceptOrForward(specs.filter { $0.homeShard == nil })
         return interleaveOutcomes(await keyedOutcomes, others, takingFromFirstWhere: specs.map { $0.homeShard != nil })
     }
@@ -271,7 +292,7 @@ struct NodeSubmissionService: SubmissionService {
         if let (step, rejection) = await node.dependencyResolver.resolveDependencies(of: &workflow) {
             return .rejected(rejection, step: step)
         }
-        if workflow.idempotency != nil { return await node.keyRouter.submitKeyed(workflow) }
+        if workflow.idempotency != nil { return await keyRouter.submitKeyed(workflow) }
         let reason: SubmissionRejection
         switch await node.queue.submit(workflow) {
         case .success(let tasks): return .accepted(tasks)
@@ -313,6 +334,13 @@ extension TaskSpec {
 }
 
 extension SubmissionOutcome {
+    fileprivate var isUndecided: Bool {
+        switch self {
+        case .rejected(.unavailable), .rejected(.keyPending): true
+        case .accepted, .rejected: false
+        }
+    }
+
     /// Whether the submission failed a check whose result depends on time or on the cluster's state.
     fileprivate var isValidationFailure: Bool {
         switch self {

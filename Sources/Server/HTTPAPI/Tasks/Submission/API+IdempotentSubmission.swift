@@ -80,7 +80,7 @@ extension TaskSpec {
     private var normalized: TaskSpec {
         var spec = self
         spec.payload = []
-        spec.isRoutedByFairnessKey = false
+        (spec.isRoutedByFairnessKey, spec.hasPastStartTime) = (false, false)
         spec.idempotency?.body = BodyDigest(high: 0, low: 0)
         spec.metadata = metadata.filter { $0.key != "traceparent" }.indexSorted { $0.key < $1.key }
         return spec

@@ -174,6 +174,9 @@ struct SubmissionParser {
         if let problem = idempotencyFields.problem { return reader.reportError(at: problem.pointer, problem.detail) }
         spec.idempotency = idempotencyFields.idempotencySettings(
             bodyDigest: Fingerprint.digest(ofFieldsIn: reader.parser.bytes, rangeOfValue: value))
+        if runAt != nil, spec.delay == 0, spec.idempotency != nil, spec.fairnessKey != nil {
+            spec.hasPastStartTime = true
+        }
     }
 
     mutating func readTaskType(at jsonPointer: String) throws(JSONError) {

@@ -1,10 +1,10 @@
 import Synchronization
 
 /// Passes a response from a callback to the test that waits for it.
-final class ResponseBox<Value: Sendable>: Sendable {
+package final class ResponseBox<Value: Sendable>: Sendable {
     private let lockedValue = Mutex<Value?>(nil)
 
-    var value: Value? {
+    package var value: Value? {
         get { lockedValue.withLock { $0 } }
         set { lockedValue.withLock { $0 = newValue } }
     }

@@ -83,14 +83,12 @@ package final class APICluster: @unchecked Sendable {
         }
     }
 
-    private final class ResultBox<Value>: @unchecked Sendable { var value: Value? }
-
     /// Calls a node's service, and runs the simulation until the response arrives.
     /// - Parameter nodeIndex: The node to call, or nil to use the running nodes in round-robin order.
     package func callService<Value: Sendable>(
         onNodeAt nodeIndex: Int? = nil, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) throws -> Value {
-        let slot = ResultBox<Value>()
+        let slot = ResponseBox<Value>()
         try selectNode(at: nodeIndex).callService(body) { slot.value = $0 }
         requests += 1
         world.run(until: { slot.value != nil }, atMost: .seconds(20))
@@ -118,19 +116,27 @@ package final class APICluster: @unchecked Sendable {
         return Response(status: status, body: bytes)
     }
 
+    /// Sends a request without running the simulation. The box gets the response when it arrives.
+    package func startRequest(_ method: String, _ path: String, _ body: String = "", at nodeIndex: Int) throws
+        -> ResponseBox<Response>
+    {
+        let slot = ResponseBox<Response>()
+        guard let api = world.nodes[nodeIndex].api else { throw Failure("the node is down") }
+        world.nodes[nodeIndex].callService { _ in
+            let (status, bytes) = await api.sendRequest(
+                method: method, path: path, body: Array(body.utf8), headers: [:])
+            return Response(status: status, body: bytes)
+        } _: {
+            slot.value = $0
+        }
+        return slot
+    }
+
     /// Sends requests at the same instant, each to the next node, and returns the responses in the same order.
     package func requestConcurrently(_ requests: [(method: String, path: String)]) throws -> [Response] {
         let slots = try requests.enumerated().map { position, request in
-            let (node, slot) = (world.runningNodes[position % world.runningNodes.count], ResultBox<Response>())
-            guard let api = node.api else { throw Failure("the node is down") }
-            node.callService { _ in
-                let (status, body) = await api.sendRequest(
-                    method: request.method, path: request.path, body: [], headers: [:])
-                return Response(status: status, body: body)
-            } _: {
-                slot.value = $0
-            }
-            return slot
+            try startRequest(
+                request.method, request.path, at: world.runningNodes[position % world.runningNodes.count].index)
         }
         guard world.run(until: { slots.allSatisfy { $0.value != nil } }, atMost: .seconds(20)) else {
             throw Failure("a node did not respond")
@@ -144,7 +150,7 @@ package final class APICluster: @unchecked Sendable {
     package func sqs(_ action: String, _ queue: String, _ fields: String = "", at nodeIndex: Int? = nil) throws
         -> Response
     {
-        let slot = ResultBox<Response>()
+        let slot = ResponseBox<Response>()
         let name = #""\#(action == "CreateQueue" ? "QueueName" : "QueueUrl")": "\#(queue)""#
         try selectNode(at: nodeIndex).callSQS(action, fields.isEmpty ? name : name + ", " + fields) { slot.value = $0 }
         requests += 1
