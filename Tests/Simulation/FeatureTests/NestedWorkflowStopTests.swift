@@ -123,8 +123,18 @@ import Testing
         try cluster.wait(for: task, toBe: "cancelled")
     }
 
-    @Test func workflowIsCancelledIfItsTaskTimesOutWhileSubmittingIt() throws {
-        #expect(try StandingPromises(cluster).timeOutNestedWorkflowTasks() > 0)
+    @Test func taskDoesNotTimeOutWhileItSubmitsItsWorkflow() throws {
+        // With such disks, a submission takes longer than the difference between two of the timeouts.
+        for node in cluster.world.nodes { node.disk.settings.syncLatency = .milliseconds(2) }
+        let tasks = try [1, 3, 5, 7, 9].map {
+            try cluster.post("/api/tasks", #"{\#(Self.nested), "timeout": 0.00\#($0), "max_retries": 0}"#)
+        }
+        #expect(try cluster.runReadyTasks().count == 2 * tasks.count)
+        #expect(try Set(tasks.map { try cluster.get($0)["status"] }) == ["completed"])
+    }
+
+    @Test func workflowThatArrivesAfterItsTaskHasFinishedIsCancelled() throws {
+        try StandingPromises(cluster).submitWorkflowOfFinishedTask()
     }
 
     @Test func cancellationContinuesAfterARestore() throws {

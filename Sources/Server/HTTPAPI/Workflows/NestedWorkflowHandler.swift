@@ -17,6 +17,7 @@ import Synchronization
 /// (`TaskSpec.startingTask`), so that the workflow is cancelled when the task finishes.
 public final class NestedWorkflowHandler: TaskHandler {
     public let taskType = TaskSpec.nestedType
+    private static let suspensionWhileUnavailable = AttemptSuspended(Suspension(delay: 1000))
     private let api = Mutex<DirectAPI?>(nil)
 
     public init() {}
@@ -94,7 +95,12 @@ public final class NestedWorkflowHandler: TaskHandler {
     /// Submits the workflow and returns its ID. `link` is saved as the checkpoint first, so that a retry finds the
     /// workflow even if this attempt ends right after the submission.
     private func submitWorkflow(for attempt: TaskAttempt, savingCheckpoint link: Link) async throws -> TaskID {
-        try await attempt.saveCheckpoint(try link.bytes)
+        do {
+            try await attempt.saveCheckpoint(try link.bytes)
+        } catch let error as HandlerError where error.isRetryable {
+            // A failure could end the task, although an earlier attempt has submitted the workflow.
+            throw Self.suspensionWhileUnavailable
+        }
         var headers = ["Idempotency-Key": TaskSpec.nestedWorkflowIdempotencyKey(of: attempt.id, run: link.keyRun)]
         headers["traceparent"] = attempt.spec.labels["traceparent"]
         headers[CallerLease.headerName] = attempt.lease?.description
@@ -160,7 +166,7 @@ public final class NestedWorkflowHandler: TaskHandler {
         guard let response = await api?.sendRequest(method: method, path: path, body: body, headers: headers),
             response.status != 503,
             response.status != 504
-        else { throw AttemptSuspended(Suspension(delay: 1000)) }
+        else { throw Self.suspensionWhileUnavailable }
         return response
     }
 

@@ -109,7 +109,8 @@ actor AttemptRunner: NodeActor {
         }
         var prepared = TaskAttempt(
             id: assignment.id, spec: assignment.spec, token: assignment.token,
-            deadline: Timestamp(milliseconds: node.timestamp.milliseconds + Int64(assignment.spec.timeout)),
+            deadline: Timestamp(
+                milliseconds: node.timestamp.milliseconds + assignment.spec.handlerTimeout.milliseconds),
             workDirectory: node.configuration.workDirectory, node: node.name, parents: parentTasks(of: assignment),
             workflow: ChildTaskSubmitter(node: node).workflowAccess(of: assignment), checkpoint: assignment.checkpoint,
             reporter: makeProgressReporter(for: attempt),
@@ -137,7 +138,7 @@ actor AttemptRunner: NodeActor {
             scheduler.execute { self.onLoop { $0.finishAttempt(attempt, outcome: outcome) } }
         }
         let timer = scheduleTimeoutCheck(
-            of: attempt, spec: assignment.spec, after: .milliseconds(Int64(assignment.spec.timeout)))
+            of: attempt, spec: assignment.spec, after: assignment.spec.handlerTimeout)
         runs[attempt] = Run(
             task: task, timer: timer, dispatchedAt: node.now, attemptStart: attemptStart, taskType: assignment.spec.type
         )
@@ -169,7 +170,7 @@ actor AttemptRunner: NodeActor {
             // finds that it was released.
             return node.slots.onLoop { $0.abandonAttempt(attempt, reporting: .released) }
         }
-        let remaining = .milliseconds(Int64(spec.timeout)) - (node.now - run.startedAt)
+        let remaining = spec.handlerTimeout - (node.now - run.startedAt)
         guard remaining > .zero else { return cancelTimedOutAttempt(attempt, spec: spec) }
         runs[attempt]?.timer = scheduleTimeoutCheck(of: attempt, spec: spec, after: remaining)
     }

@@ -39,6 +39,14 @@ extension TaskOwner {
     }
 }
 
+extension TaskSpec {
+    /// The time for which a node lets one attempt run. An `apus.workflow` task that timed out could fail while its workflow
+    /// runs, and each request of its handler has a deadline anyway.
+    public var handlerTimeout: Duration {
+        type == Self.nestedType ? .seconds(Limits.timeoutSeconds) : .milliseconds(Int64(timeout))
+    }
+}
+
 extension TaskRecord {
     /// Whether this is an `apus.workflow` task whose workflow may be running, or has completed. Its handler saves a
     /// checkpoint before it submits the workflow.

@@ -59,32 +59,19 @@ final class StandingPromises {
         }
     }
 
-    /// Checks that no nested workflow outlives a task that timed out while submitting it.
-    ///
-    /// - Returns: The number of tasks that timed out after their workflow was accepted.
-    @discardableResult func timeOutNestedWorkflowTasks() throws -> Int {
-        // With such disks, a submission takes longer than the difference between two of the timeouts.
-        for node in cluster.world.nodes { node.disk.settings.syncLatency = .milliseconds(2) }
-        let workflow = #"{"chain": [{"task_type": "apus.wait", "queue": "kept"}]}"#
-        var timedOut: Set<TaskID?> = []
-        for timeout in ["0.001", "0.003", "0.005", "0.007", "0.009"] {
-            let body =
-                #"{"task_type": "apus.workflow", "timeout": \#(timeout), "max_retries": 0, "payload": \#(workflow)}"#
-            let id = try send("POST", "/api/tasks", body)["id"] ?? ""
-            cluster.world.run(for: .milliseconds(100))
-            if let task = TaskID(id), try send("GET", "/api/tasks/\(id)")["status"] == "failed" {
-                timedOut.insert(task)
-            }
+    /// Checks that a nested workflow is cancelled if it arrives after its task has finished, as the delayed request of an
+    /// interrupted attempt may.
+    func submitWorkflowOfFinishedTask() throws {
+        let waiting = #"{"task_type": "apus.wait", "queue": "kept"}"#
+        guard let task = TaskID(try send("POST", "/api/tasks", waiting)["id"] ?? "") else {
+            throw APICluster.Failure("a submission returned no ID")
         }
-        var query = TaskQuery(limit: Limits.pageTasks)
-        query.listsWorkflows = true
-        var workflows: [TaskSnapshot] = []
-        try cluster.wait(for: "the workflows of tasks that timed out to be cancelled") {
-            workflows = try cluster.callService { [query] in await $0.tasks.tasks(matching: query) }.tasks
-            workflows.removeAll { !timedOut.contains($0.spec.startingTask) }
-            return workflows.allSatisfy { $0.status == .cancelled }
+        try send("DELETE", "/api/tasks/\(task)")
+        let key = TaskSpec.nestedWorkflowIdempotencyKey(of: task, run: 1)
+        let workflow = try send("POST", "/api/workflows", #"{"idempotency_key": "\#(key)", "chain": [\#(waiting)]}"#)
+        try cluster.wait(for: "the workflow of a finished task to be cancelled") {
+            try send("GET", "/api/workflows/\(workflow["id"] ?? "")")["status"] == "cancelled"
         }
-        return workflows.count
     }
 
     /// Makes two changes at once, each of which alone leaves an administrator with access.
