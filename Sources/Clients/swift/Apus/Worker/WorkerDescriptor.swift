@@ -1,7 +1,7 @@
 import Foundation
 
 /// The version of the library, which equals the version of the server released with it.
-package enum Library { package static let version = "1.4.0" }
+package enum Library { package static let version = "1.5.0" }
 
 /// The details that a worker sends with every lease request, which appear in worker lists.
 struct WorkerDescriptor: Sendable {
