@@ -8,18 +8,18 @@ import Testing
     /// parent was compensated, and seed 6680 has a failover while Redis holds the outcome of an earlier run.
     @Test(arguments: TestScale.sample(1...14 as ClosedRange<UInt64>, every: 7) + [181, 6680])
     func clientActionsAgreeWithTheReferenceModel(seed: UInt64) {
-        if let failure = ModelRun.runAndDescribeFailure(seed: seed) { Issue.record("\(failure)") }
+        #expect(ModelRun.verdict(forSeed: seed) == .passed)
     }
 
     /// The restore cancels a task, whose duplicate must not pass the tasks that are restored after it.
-    @Test func claimDuringARestoreKeepsTheOrder() { #expect(KeyModelRun.runAndDescribeFailure(seed: 82) == nil) }
+    @Test func claimDuringARestoreKeepsTheOrder() { #expect(KeyModelRun.verdict(forSeed: 82) == .passed) }
 
     /// Two homes refuse a node's key reports at different times, because they are still in the previous view.
     @Test func eachRefusedKeyReportIsResentPromptly() {
-        #expect(QueueModelRun.runAndDescribeFailure(seed: 902_045) == nil)
+        #expect(QueueModelRun.verdict(forSeed: 902_045) == .passed)
     }
 
     @Test func outcomeReachesOtherNodesPromptlyAfterAHandover() {
-        #expect(KeyModelRun.runAndDescribeFailure(seed: 1803) == nil)
+        #expect(KeyModelRun.verdict(forSeed: 1803) == .passed)
     }
 }

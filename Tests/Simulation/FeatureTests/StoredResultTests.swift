@@ -90,7 +90,8 @@ import Testing
         for (queue, expected) in [("default", all), ("mail", #"{"results":[]}"#)] {
             let created = try cluster.request(
                 "POST", "/api/tokens/\(queue)", #"{"scopes": ["submit"], "queues": ["\#(queue)"]}"#, at: 0)
-            #expect(try cluster.request("GET", path, at: 0, token: try #require(created["token"])).text == expected)
+            let token = try #require(created["token"])
+            #expect(try cluster.request("GET", path, at: 0, token: token).text == expected)
         }
     }
 

@@ -170,6 +170,19 @@ import Testing
         #expect(second?.0 == .twoPrimaries)
     }
 
+    @Test(arguments: [false, true])
+    func onlyAnAdoptedTaskMayFailUnderATokenOfAnotherLedger(isAdopted: Bool) throws {
+        let marker = KeyBinding(
+            name: OrphanedCopy.adoptionMarkerKey(of: task, in: KeyShard(of: "k", in: .ordering)),
+            body: BodyDigest(high: 0, low: 0), task: task, expiresAt: .zero)
+        let interrupted = LedgerEvent.interrupted(task, token(1), isBlamed: false, at: Timestamp(milliseconds: 0))
+        let events = [
+            accepted, .keysBound(isAdopted ? [marker] : []), try leased(token(1)), interrupted, failed(token(5)),
+        ]
+        var history = LedgerHistory(id: ledger)
+        #expect(history.appendCommittedEntries(of: served(events), onNode: 0)?.0 == (isAdopted ? nil : .staleFailure))
+    }
+
     @Test
     func primaryWithLowerCommitIndexIsValid() throws {
         var history = LedgerHistory(id: ledger)

@@ -40,6 +40,18 @@ import Testing
     }
 
     @Test
+    func searchEndsWhenTheTimeIsOver() throws {
+        let request = SimulationRequest(seed: 4, settings: ["intensity=150"])
+        var calls = 0
+        var shrinker = try Shrinker(request, Self.report(4, .lost), attempts: 1000) { _ in
+            calls += 1
+            return calls < 3 ? Self.report(4, .lost) : nil
+        }
+        let (settings, report) = try shrinker.minimize()
+        #expect(calls == 3 && settings != request.settings && report.failure?.property == "lost")
+    }
+
+    @Test
     func shrinkingPreservesTheOriginalFailure() throws {
         let request = SimulationRequest(seed: 4, settings: ["intensity=150"])
         let count = Self.plan(request).faults.count

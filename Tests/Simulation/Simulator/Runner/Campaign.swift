@@ -8,6 +8,8 @@ struct Campaign {
     /// with a different set iteration order, and must produce the same trace.
     static let repeatInterval: UInt64 = 50
     static let shrinkingRuns = 400
+    /// The time after which no further run starts to minimize one failure.
+    static let shrinkingSeconds = 120
 
     let pool: RunnerPool
     let settings: [String]
@@ -48,7 +50,9 @@ struct Campaign {
                     state.summary.add(report, isRepeated: isRepeated)
                     if let failure = report.failure {
                         state.failures.append((request, report))
-                        progress.printIfNotTerminal("seed \(request.seed) fails: \(failure.property)")
+                        progress.printLine(ReportFormatter.formatHeadline(of: failure, request: request))
+                    } else if let reason = report.inconclusiveReason {
+                        progress.printLine("seed \(request.seed) is inconclusive: \(reason)")
                     }
                     progress.show(finishedCount: state.summary.runs, failureCount: state.failures.count)
                 }
@@ -82,18 +86,22 @@ struct Campaign {
         var note = ""
         let canShrink = isShrinking && !isTraced && report.failure?.property != Invariant.notReproducible.rawValue
         if canShrink {
-            print("seed \(request.seed) fails (\(report.failure?.property ?? "")); minimizing ...")
+            ReportFormatter.printAndFlush("minimizing seed \(request.seed) for up to \(Self.shrinkingSeconds) s ...")
+            let deadline = Date() + Double(Self.shrinkingSeconds)
             do {
                 let pool = pool
                 let runner = pool.makeRunner(isHashingFixed: true)
                 defer { runner.shutDown() }
-                var shrinker = try Shrinker(request, report, attempts: Self.shrinkingRuns) { runner.run($0) }
+                var shrinker = try Shrinker(request, report, attempts: Self.shrinkingRuns) {
+                    Date() < deadline ? runner.run($0) : nil
+                }
                 (request.settings, report) = try shrinker.minimize()
             } catch {
                 note = "cannot minimize the run: \(error)"
             }
         }
-        print(ReportFormatter.formatFailure(report, request: request, originalRequest: original))
+        ReportFormatter.printAndFlush(
+            ReportFormatter.formatFailure(report, request: request, originalRequest: original))
         if !note.isEmpty { print(note) }
     }
 }
@@ -121,9 +129,11 @@ final class ProgressLine: Sendable {
         }
     }
 
-    /// Prints a line immediately if standard output is not a terminal, so that a log file shows it before the campaign
-    /// ends.
-    func printIfNotTerminal(_ line: String) { if !isShown { ReportFormatter.printAndFlush(line) } }
+    /// Prints a line that stays, in place of the progress line.
+    func printLine(_ line: String) {
+        clear()
+        ReportFormatter.printAndFlush(line)
+    }
 
     func clear() { if isShown { FileHandle.standardOutput.write(Data("\r\u{1B}[K".utf8)) } }
 }

@@ -16,6 +16,10 @@ enum ReportFormatter {
         return lines.joined(separator: "\n")
     }
 
+    static func formatHeadline(of failure: SimulationReport.Failure, request: SimulationRequest) -> String {
+        "seed \(request.seed) fails: \(failure.property) after \(formatNumber(failure.seconds)) virtual seconds: \(failure.detail)"
+    }
+
     static func formatFailure(
         _ report: SimulationReport, request: SimulationRequest, originalRequest: SimulationRequest
     ) -> String {

@@ -120,7 +120,7 @@ struct Simulate: ParsableCommand {
                 ReportFormatter.printAndFlush("\(bug): seed \(seed): \(Invariant.assertionFailed.rawValue): \(message)")
                 _exit(0)
             }
-            if let failure = runModel(seed: seed) {
+            if case .failed(let failure) = runModel(seed: seed) {
                 return print("\(bug): \(failure.prefix { $0 != "\n" })")
             }
         }
@@ -128,26 +128,34 @@ struct Simulate: ParsableCommand {
         throw ExitCode(1)
     }
 
-    private func runModel(seed: UInt64) -> String? {
-        onlyKeys ? KeyModelRun.runAndDescribeFailure(seed: seed) : ModelRun.runAndDescribeFailure(seed: seed)
+    private func runModel(seed: UInt64) -> ModelVerdict {
+        onlyKeys ? KeyModelRun.verdict(forSeed: seed) : ModelRun.verdict(forSeed: seed)
     }
 
     private func runModelTests() throws {
         let all = seed.map { [$0] } ?? (0..<UInt64(seeds)).map { from + $0 }
         if mutants { return try findBugs(withModelSeeds: all) }
-        var failures = 0
-        for seed in all where failures < maxFailures {
+        var verdicts = VerdictCounts()
+        let progress = ProgressLine(total: all.count)
+        for seed in all where verdicts.failed < maxFailures {
             InvariantChecks.onViolation = { message in
                 print("seed \(seed): \(Invariant.assertionFailed.rawValue): \(message)")
                 ReportFormatter.printAndFlush("again:  scripts/simulate --model --seed \(seed)")
                 _exit(1)
             }
-            guard let failure = runModel(seed: seed) else { continue }
-            print(failure)
-            failures += 1
+            switch runModel(seed: seed) {
+            case .passed: verdicts.passed += 1
+            case .inconclusive(let reason):
+                verdicts.inconclusive += 1
+                progress.printLine("seed \(seed) is inconclusive: \(reason)")
+            case .failed(let failure):
+                verdicts.failed += 1
+                progress.printLine(failure)
+            }
+            progress.show(finishedCount: verdicts.total, failureCount: verdicts.failed)
         }
-        guard failures == 0 else { throw ExitCode(1) }
-        print("\(all.count) seeds agree with the model")
+        progress.printLine(verdicts.description)
+        guard verdicts.failed == 0 else { throw ExitCode(1) }
     }
 
     func run() throws {

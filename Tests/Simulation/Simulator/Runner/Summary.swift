@@ -1,9 +1,20 @@
 import ApusSimulator
 import Foundation
 
+/// How many runs passed, failed, or ended before all checks were made.
+struct VerdictCounts: CustomStringConvertible, Sendable {
+    var passed = 0
+    var inconclusive = 0
+    var failed = 0
+
+    var total: Int { passed + inconclusive + failed }
+    var description: String { "seeds: \(passed) passed, \(inconclusive) inconclusive, \(failed) failed" }
+}
+
 /// The aggregated results of many runs.
 struct Summary: Sendable {
-    private(set) var runs = 0
+    private var verdicts = VerdictCounts()
+    var runs: Int { verdicts.total }
     private var repeats = 0
     private var failed: [String: Int] = [:]
     private var nodeSeconds = 0.0
@@ -17,14 +28,22 @@ struct Summary: Sendable {
     private var weakenedFaults = 0
     private var counts: [String: Int] = [:]
     private var duplicates: [String: Int] = [:]
+    private var exemptions: [String: Int] = [:]
     private var recoverySeconds: [Double] = []
     private var worstGap = (seconds: 0.0, seed: UInt64(0))
     private var slowest = (seconds: 0.0, seed: UInt64(0))
 
     mutating func add(_ report: SimulationReport, isRepeated: Bool) {
-        runs += 1
         if isRepeated { repeats += 1 }
-        if let failure = report.failure { failed[failure.property, default: 0] += 1 }
+        if let failure = report.failure {
+            verdicts.failed += 1
+            failed[failure.property, default: 0] += 1
+        } else if report.inconclusiveReason != nil {
+            verdicts.inconclusive += 1
+        } else {
+            verdicts.passed += 1
+        }
+        for name in report.exemptions { exemptions[name, default: 0] += 1 }
         seconds += report.seconds
         nodeSeconds += report.seconds * Double(report.nodes)
         events += report.events
@@ -56,6 +75,8 @@ struct Summary: Sendable {
         lines += ReportFormatter.formatCountColumns(counts)
         lines.append("attempts repeated although they had not failed, by cause:")
         lines += duplicates.isEmpty ? ["  none"] : ReportFormatter.formatCountColumns(duplicates)
+        lines.append("runs in which an exemption applied:")
+        lines += exemptions.isEmpty ? ["  none"] : ReportFormatter.formatCountColumns(exemptions)
         if !recoverySeconds.isEmpty {
             let sorted = recoverySeconds.sorted()
             lines.append(
@@ -66,6 +87,7 @@ struct Summary: Sendable {
         }
         lines.append(
             "\(repeats) seeds ran twice, with a different set iteration order, and were compared event by event")
+        lines.append(verdicts.description)
         if failed.isEmpty {
             lines.append("no violation")
         } else {

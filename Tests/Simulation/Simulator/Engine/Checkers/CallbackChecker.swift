@@ -14,7 +14,6 @@ struct CallbackChecker {
     private let inspector: ClusterInspector
     private let submissions: Submissions
     private let exemptions: Exemptions
-    private let hasRedisLostData: Bool
 
     /// The maximum time from the end of a task until the task that delivers its callback is created and committed.
     private static let maxDelay = Duration.seconds(2)
@@ -53,7 +52,6 @@ struct CallbackChecker {
         inspector = checker.inspector
         submissions = checker.submissions
         exemptions = checker.exemptions
-        hasRedisLostData = checker.hasRedisLostData
     }
 
     func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
@@ -69,8 +67,8 @@ struct CallbackChecker {
                 // be a workflow step that only the registry stores, so its callback URL is unknown. It may also be a
                 // dead letter that was purged.
                 if submissions.isBulkPurgeRequested(forQueue: nil) || submissions.firstSendTime(of: content.id) != nil
-                    || world.redis?.results[content.id] != nil
-                    || inspector.isExemptFromChecks(content.id, sentAt: nil) || hasRedisLostData
+                    || world.redis?.hasResult(of: content.id) == true
+                    || inspector.isExemptFromChecks(content.id, sentAt: nil) || exemptions.hasRedisLostData()
                 {
                     continue
                 }
@@ -99,16 +97,15 @@ struct CallbackChecker {
             guard let subject = callbackSubject(for: id, record: records[id]), subject.url != nil,
                 !inspector.isExemptFromChecks(id, sentAt: subject.sentAt)
             else { continue }
-            let stored = world.redis?.results[id].flatMap { ReportedOutcome(document: $0.document) }
+            let stored = world.redis?.resultDocument(of: id).flatMap { ReportedOutcome(document: $0) }
             guard let outcome = records[id].flatMap({ ReportedOutcome($0) }) ?? stored, let end = outcome.finishedAt,
                 !mayHaveJustEnded(id, finishedAtMilliseconds: end)
             else { continue }
             let delivery = TaskID(after: id, run: outcome.run, endedAt: Timestamp(milliseconds: end))
-            let isThere = records[delivery] != nil || world.redis?.results[delivery] != nil
+            let isThere = records[delivery] != nil || world.redis?.hasResult(of: delivery) == true
             guard
                 isThere || submissions.isBulkPurgeRequested(forQueue: TaskSpec.deliveryQueue)
-                    || hasRedisLostData && exemptions.isOnlyInRegistry(delivery)
-                    || exemptions.mayBeLostWithRegistry(delivery)
+                    || exemptions.mayBeLostAfterEviction(delivery)
             else {
                 return makeViolation("\(id) is \(outcome), but its callback task \(delivery) does not exist")
             }

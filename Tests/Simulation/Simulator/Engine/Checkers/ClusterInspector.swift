@@ -31,6 +31,7 @@ final class ClusterInspector: @unchecked Sendable {
     private var featureLevel: UInt64 = 0
     private var deadMembers = DeadMemberTracker()
     private var countChecker = CountChecker()
+    private var keyCapacity = KeyCapacityChecker()
     /// The tasks that were already compared with their submissions. Each task is compared once.
     private var seenTasks: Set<TaskID> = []
 
@@ -42,6 +43,9 @@ final class ClusterInspector: @unchecked Sendable {
     }
 
     var entryCount: Int { histories.values.reduce(0) { $0 + $1.entryCount } }
+
+    /// Whether the histories contain every committed entry.
+    var hasAllEntries: Bool { !groundTruth.applies(.historyGap, if: histories.values.contains { !$0.isComplete }) }
 
     /// Inspects every running node, and returns the first violation.
     func inspectAllNodes() -> Violation? {
@@ -150,14 +154,8 @@ final class ClusterInspector: @unchecked Sendable {
     /// Checks the ledger's limits on idempotency keys and archived outcomes, in runs that configure small limits.
     private func checkRetentionLimits(of served: ServedLedger, onNode node: Int) -> Violation? {
         let id = served.copy.id
-        // Multiply the memory limit for idempotency keys by the number of ledgers. A ledger that takes over a shard of
-        // keys also receives the keys that another ledger has accepted, so it can exceed its own limit.
-        if let limit = world.settings.maxKeyBytes, let view = groundTruth.view,
-            served.copy.state.keys.cost > limit * max(1, keyHoldingLedgerCount(in: view))
-        {
-            return Violation(
-                .unbounded, "the keys of \(id) at node \(node) use \(served.copy.state.keys.cost) bytes", at: world.now
-            )
+        if let problem = keyCapacity.problem(in: served, groundTruth) {
+            return Violation(.unbounded, "at node \(node), \(problem)", at: world.now)
         }
         let limit = world.settings.retention.cachedOutcomes
         guard world.settings.hasShortRetention, served.evictableCount > limit + Self.archivedSlack
@@ -166,12 +164,6 @@ final class ClusterInspector: @unchecked Sendable {
             .unbounded,
             "\(id) at node \(node) retains \(served.evictableCount) evictable outcomes that are already in Redis",
             at: world.now)
-    }
-
-    /// Returns the number of ledgers that may each have stored idempotency keys up to the memory limit. Deleted ledgers
-    /// are counted too if the simulation has tasks from `ScenarioClients`, because those tasks fill a ledger quickly.
-    private func keyHoldingLedgerCount(in view: View) -> Int {
-        histories.values.allSatisfy(\.scenarioEntries.isEmpty) ? view.ledgers.count : Int(view.nextLedger.rawValue) - 1
     }
 
     /// How many more archived outcomes a ledger may hold than its limit allows. A ledger can exceed the limit when a
@@ -213,6 +205,7 @@ final class ClusterInspector: @unchecked Sendable {
             appliedExemptions[id] = exemptAt
             history.reset()
         }
+        history.now = world.now
         if let problem = history.appendCommittedEntries(of: served, onNode: node) { return problem }
         guard !history.tasks.isEmpty, featureLevel < Limits.baseFeatureLevel else { return nil }
         return (.unreadable, "\(id) committed a task before any view raised the feature level")
@@ -332,7 +325,9 @@ final class ClusterInspector: @unchecked Sendable {
         guard outcome.failure == "result_lost", let (id, detached) = record()?.detachedResult else { return outcome }
         let holders = detached.holders.compactMap { groundTruth.nodeIndex(named: $0.name) }
         var outcome = outcome
-        if !holders.contains(where: { world.nodes[$0].hasIntactResult(id, detached) }) { outcome.failure = nil }
+        if groundTruth.applies(.lostResult, if: !holders.contains { world.nodes[$0].hasIntactResult(id, detached) }) {
+            outcome.failure = nil
+        }
         return outcome
     }
 

@@ -45,7 +45,13 @@ final class Exemptions {
         // Under a memory limit, a ledger also evicts outcomes that a failing Redis has not stored.
         let mayBeUnwritten =
             groundTruth.wasMemoryCritical || world.settings.memoryBytes != nil && groundTruth.hadRedisFault
-        return (hasRedisLostData() || mayBeUnwritten) && !isKept && isOnlyInRegistry(id)
+        return groundTruth.applies(
+            .lostWithRedis, if: (hasRedisLostData() || mayBeUnwritten) && !isKept && isOnlyInRegistry(id))
+    }
+
+    /// Like `mayBeLostWithRegistry`, for a workflow, a message's task or a callback. Their ledger also evicts them by age.
+    func mayBeLostAfterEviction(_ id: TaskID) -> Bool {
+        groundTruth.applies(.lostWithRedis, if: hasRedisLostData() && isOnlyInRegistry(id)) || mayBeLostWithRegistry(id)
     }
 
     /// Returns whether the task's ledger no longer holds the task, because the ledger has evicted the task or was

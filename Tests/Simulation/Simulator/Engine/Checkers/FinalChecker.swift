@@ -13,7 +13,6 @@ struct FinalChecker {
     let submissions: Submissions
     let exemptions: Exemptions
     let clients: Clients
-    let hasRedisLostData: Bool
     /// Whether the plan allows faults that cause unrecoverable data loss.
     let allowsDataLoss: Bool
 
@@ -114,17 +113,17 @@ struct FinalChecker {
         return nil
     }
 
+    /// Whether every disk that stored the cluster's state was destroyed, so that nothing is left to check.
+    var isClusterDestroyed: Bool {
+        allowsDataLoss
+            && (world.nodes.allSatisfy { $0.inspect { $0.view } ?? nil == nil } || groundTruth.hasLostAllMembers)
+    }
+
     /// Checks that the cluster is healthy, and that every acknowledged task has the correct outcome.
     func firstViolation() -> Violation? {
         let now = world.now
         if let call = clients.describeOverdueCall() { return Violation(.noResponse, call, at: now) }
-        // Skip all checks if every disk that stored the cluster's state was destroyed, because the cluster cannot
-        // recover from that.
-        if allowsDataLoss,
-            world.nodes.allSatisfy({ $0.inspect { $0.view } ?? nil == nil }) || groundTruth.hasLostAllMembers
-        {
-            return nil
-        }
+        if isClusterDestroyed { return nil }
         if let problem = viewDisagreement { return Violation(.disagreement, problem, at: now) }
         if let problem = openTasksDescription ?? remainingKeyState { return Violation(.notDrained, problem, at: now) }
         var records: [TaskID: TaskRecord] = [:]
@@ -221,7 +220,9 @@ struct FinalChecker {
         }
         guard let outcome = recorded ?? stored else {
             guard known.acceptedAt != nil else { return nil }
-            if exemptions.mayBePurged(id) || exemptions.mayBeLostWithRegistry(id) { return nil }
+            if groundTruth.applies(.purged, if: exemptions.mayBePurged(id)) || exemptions.mayBeLostWithRegistry(id) {
+                return nil
+            }
             return Violation(.lost, "\(id) (\(known.serial)) was accepted, but no longer exists", at: now)
         }
         // The outcome must not be from an earlier run than clients have seen. The exception is a task that may have

@@ -31,7 +31,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         case fault
         /// The earlier attempt's node was removed from the cluster view although the node had no fault.
         case suspicion = "false suspicion"
-        /// The network loses packets even without a fault, or is so slow that a worker's lease expires.
+        /// The network loses packets even without a fault, or is so slow, that a worker's lease may expire.
         case unreliableNetwork = "unreliable network"
         /// Replicas of the task's ledger were destroyed.
         case destroyed = "replicas destroyed"
@@ -280,16 +280,15 @@ final class HandlerRunChecker: @unchecked Sendable {
         }
         // A cancelled handler does not count as completed, whatever work it did.
         if run.end == .cancelled { return .interrupted }
-        return plan.options["loss"] > 0 || run.worker != nil && !groundTruth.isNetworkReliable
-            ? .unreliableNetwork : nil
+        return run.worker != nil && !groundTruth.isNetworkReliable ? .unreliableNetwork : nil
     }
 
     private func checkStartTime(of run: Observations.HandlerRun, against known: Submissions.KnownTask) -> Violation? {
         guard known.changesRequested == 0, run.token.run == 1 else {
             guard let notBefore = known.notBefore, run.token.run == 1,
-                !plan.faults.contains(where: { $0.kind == .clockJump }),
                 // Tolerate a start that is early by 3% plus 50 ms, because clock rates differ by up to 2%.
-                world.now < notBefore - (notBefore - known.sentAt) * 3 / 100 - .milliseconds(50)
+                world.now < notBefore - (notBefore - known.sentAt) * 3 / 100 - .milliseconds(50),
+                !groundTruth.mayHaveClockJumped(since: known.sentAt)
             else { return nil }
             return Violation(
                 .tooEarly, "\(run.task) started at \(world.now), although it was rescheduled to \(notBefore)",
@@ -303,12 +302,12 @@ final class HandlerRunChecker: @unchecked Sendable {
                 "\(run.task) started, although it expires after \(expiry) ms of its \(known.task.spec.delay) ms delay",
                 at: world.now)
         }
-        // Skip the delay check if the plan has a clock jump. After a jump, a restarted node unavoidably miscalculates
-        // the age of its stored entries, and thus the remaining delay.
-        guard known.task.spec.delay > 0, !plan.faults.contains(where: { $0.kind == .clockJump }) else { return nil }
+        guard known.task.spec.delay > 0 else { return nil }
         let waited = world.now - known.sentAt
         // Tolerate a start that is early by 3% plus 50 ms, because clock rates differ by up to 2%.
-        guard waited < .milliseconds(Int64(known.task.spec.delay) * 97 / 100 - 50) else { return nil }
+        guard waited < .milliseconds(Int64(known.task.spec.delay) * 97 / 100 - 50),
+            !groundTruth.mayHaveClockJumped(since: known.sentAt)
+        else { return nil }
         return Violation(
             .tooEarly, "\(run.task) started after \(waited.milliseconds) ms of its \(known.task.spec.delay) ms delay",
             at: world.now)

@@ -53,7 +53,9 @@ final class KeyLimitChecker {
     }
 
     func recordStart(of record: TaskRecord) {
-        guard let key = record.spec.fairnessKey, !baselines.isEmpty else { return }
+        guard let key = record.spec.fairnessKey, groundTruth.view.map(Self.limits)?.isEmpty == false,
+            !groundTruth.applies(.uncountedKey, if: baselines.isEmpty)
+        else { return }
         checkCount += 1
         for index in baselines.indices where baselines[index].leases[record.id] != record.lease?.token {
             baselines[index].startsByKey[key, default: 0] += 1

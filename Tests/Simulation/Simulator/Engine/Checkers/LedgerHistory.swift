@@ -36,6 +36,9 @@ struct LedgerHistory {
         /// Nil if the task was accepted before this history began.
         var acceptedPayload: [UInt8]?  // Bound: `Limits.payloadBytes`.
         var isEvicted = false
+        var isTenantTask = false
+        /// When a run was last seen to be cancelled, to expire, or to fail without a lease. Nil if none has.
+        var abandonedAt: Instant?
         var isCancelRequested = false
         var startsWorkflow = false
         /// Whether the task's nested workflow may be running, or has completed. Such a task outlives its cancellation.
@@ -67,6 +70,7 @@ struct LedgerHistory {
 
         mutating func recordSpec(_ spec: TaskSpec) {
             isScenarioTask = spec.isScenarioTask
+            isTenantTask = spec.isTenantTask
             removableRef = spec.addedBy == nil ? nil : spec.workflow?.ref
             isWorkflow = spec.kind == .workflow
             startsWorkflow = spec.type == TaskSpec.nestedType
@@ -90,6 +94,8 @@ struct LedgerHistory {
     }
 
     let id: LedgerID
+    /// The time of the current inspection.
+    var now = Instant.zero
     /// The committed entries for the tasks of `ScenarioClients`, which `ScenarioChecker` checks at the end of the run.
     private(set) var scenarioEntries: [ScenarioEntry] = []
     /// The committed entries in order, starting at `firstSequence`.
@@ -320,7 +326,7 @@ struct LedgerHistory {
         case .failed(_, let token, _, _, _):
             guard
                 history.lease == token || history.end != nil || history.canFailWithoutLease && history.lease == nil
-                    || history.isMerged
+                    || history.isMerged || isOutcomeOfLostLedger(token, for: id, history: history)
                     || isLeaseUnknown(for: id, history: history)
             else {
                 return (
@@ -449,6 +455,9 @@ struct LedgerHistory {
         if let before = history.end, before.kind != "earlier" {
             return (.twoOutcomes, "\(id) is recorded as \(kind), after \(before.kind)")
         }
+        if kind == "cancelled" || kind == "expired" || kind == "failed" && history.lease == nil {
+            history.abandonedAt = now
+        }
         history.end = (token, kind)
         history.lease = nil
         if let workflow = history.workflow { workflowMembers[workflow]?.open.remove(id) }
@@ -479,6 +488,11 @@ struct LedgerHistory {
     /// granted in another ledger.
     private func isLeaseUnknown(for id: TaskID, history: History) -> Bool {
         (preexisting.contains(id) || adopted.contains(id)) && history.leases.isEmpty
+    }
+
+    /// Returns whether an adopted task may end under this token, because a newer replica of its lost ledger has appeared.
+    private func isOutcomeOfLostLedger(_ token: FencingToken, for id: TaskID, history: History) -> Bool {
+        adopted.contains(id) && history.lease == nil && !history.leases.contains(token)
     }
 
     // MARK: Comparing entries

@@ -212,10 +212,7 @@ final class QueueChecker: @unchecked Sendable {
     }
 
     private func checkConcurrencyLimit(ofQueue queue: String, limits: ActiveLimits) -> Violation? {
-        // Under packet loss, a correct cluster may run a task twice.
-        guard let limit = limits.concurrency, let olderLeases = limits.olderLeases, plan.options["loss"] == 0 else {
-            return nil
-        }
+        guard let limit = limits.concurrency, let olderLeases = limits.olderLeases else { return nil }
         let running = world.observations.runs.lazy.suffix(2000).filter { [self] run in
             guard run.end == nil, run.began >= limits.settled,
                 !olderLeases.contains(Leased(task: run.task, token: run.token)), let task = submissions[run.task]?.task,
@@ -233,7 +230,7 @@ final class QueueChecker: @unchecked Sendable {
                 guard let (record, _, isServed) = inspector.findTaskRecord(of: run.task), isServed else { return false }
                 return record.lease?.token == run.token
             }.map(\.task))
-        guard tasks.count > Int(limit) else { return nil }
+        guard !groundTruth.applies(.unstoppableAttempt, if: tasks.count <= Int(limit)) else { return nil }
         return Violation(
             .concurrencyExceeded,
             "\(tasks.count) tasks of \(queue) are running concurrently, but the limit is \(limit)",

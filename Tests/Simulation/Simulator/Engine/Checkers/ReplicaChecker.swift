@@ -36,8 +36,10 @@ struct ReplicaChecker {
     private func difference(between a: Contents, and b: Contents) -> String? {
         if let task = a.tasks.symmetricDifference(b.tasks).min() { return "task \(task)" }
         // A node that was down during a clock jump counts the jump as elapsed time.
-        guard groundTruth.clockError < Self.expiryMargin else { return nil }
-        return a.lastingKeys.subtracting(b.keys).union(b.lastingKeys.subtracting(a.keys)).min().map { "\($0)" }
+        guard let key = a.lastingKeys.subtracting(b.keys).union(b.lastingKeys.subtracting(a.keys)).min(),
+            !groundTruth.applies(.replicaKeys, if: groundTruth.clockError >= Self.expiryMargin)
+        else { return nil }
+        return "\(key)"
     }
 
     private func contents(of ledger: LedgerID, on holder: StoreHolder) -> Contents? {

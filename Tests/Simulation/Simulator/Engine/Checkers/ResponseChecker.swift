@@ -207,7 +207,9 @@ final class ResponseChecker: @unchecked Sendable {
         of id: TaskID, snapshot: TaskSnapshot, fromNode node: Int, requestedAt: Instant, confirmsChange: Bool = false
     ) -> Violation? {
         world.observations.recordPayload(snapshot.spec.payload, of: id, readBy: .lookup)
-        if !groundTruth.wasMemoryCritical, let problem = LogChecker.problem(in: snapshot) {
+        if let problem = LogChecker.problem(in: snapshot),
+            !groundTruth.applies(.criticalMemory, if: groundTruth.wasMemoryCritical)
+        {
             return Violation(.impossibleOutcome, "node \(node) returned \(id), but \(problem)", at: world.now)
         }
         // Treat the task as possibly uncommitted. Unlike real clients, simulated clients can look up task IDs that no

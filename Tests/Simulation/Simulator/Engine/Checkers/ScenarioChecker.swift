@@ -55,8 +55,7 @@ struct ScenarioChecker {
     /// Creates the checker. Returns nil if the run cannot be checked, because committed entries may be missing.
     init?(_ clients: ScenarioClients, _ inspector: ClusterInspector, _ exemptions: Exemptions) {
         groundTruth = clients.clients.groundTruth
-        guard !clients.plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty,
-            inspector.histories.values.allSatisfy(\.isComplete)
+        guard !clients.plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty, inspector.hasAllEntries
         else { return nil }
         world = clients.world
         plan = clients.plan
@@ -98,11 +97,9 @@ struct ScenarioChecker {
         inspector.ledger(containing: id).flatMap { groundTruth.view?.ledger($0) } != nil
     }
 
-    /// Returns whether `time` is shorter than `milliseconds` on every node's clock. Always false if the plan contains a
-    /// clock jump.
+    /// Returns whether `time` is shorter than `milliseconds` on every node's clock.
     func isCertainlyShorter(_ time: Duration, than milliseconds: UInt64) -> Bool {
-        !plan.faults.contains { $0.kind == .clockJump }
-            && time + groundTruth.clockError * 2 < .milliseconds(Int64(milliseconds) * 97 / 100 - 50)
+        time + groundTruth.clockError * 2 < .milliseconds(Int64(milliseconds) * 97 / 100 - 50)
     }
 
     // MARK: Entries
@@ -142,7 +139,7 @@ struct ScenarioChecker {
             parentOutcomes.append((id, parent, outcome))
         case .released: state.isReleased = true
         case .evicted where state.spec.kind.storesValue && state.end?.kind == "completed":
-            guard groundTruth.clockError > .seconds(600) else {
+            guard groundTruth.applies(.clockJump, if: groundTruth.clockError > .seconds(600)) else {
                 throw makeViolation(.lost, "the signal or file \(id) was evicted before its lifetime ended")
             }
         case .rescheduled: state.retries += 1

@@ -46,11 +46,10 @@ final class ScheduleChecker: @unchecked Sendable {
 
     /// Ends the observed period, and checks every firing time in that period.
     func stopObservingAndCheckFirings() -> Violation? {
-        // A clock jump can repeat or skip firing times, and low capacity limits can delay firings.
+        // A clock jump can repeat or skip firing times.
         guard let baseline, let view = groundTruth.view, view.number == baseline.view,
             world.nodes.map(\.startCount) == baseline.starts,
-            !plan.faults.contains(where: { $0.kind == .clockJump }), plan.options["max-queued"] >= 1000,
-            plan.options["key-bytes"] == 0
+            !groundTruth.mayHaveClockJumped(since: .zero)
         else { return nil }
         let clocks = wallClockTimes()
         for schedule in view.settings.schedules where !schedule.isPaused {
@@ -79,8 +78,11 @@ final class ScheduleChecker: @unchecked Sendable {
                 guard !isBound else { continue }
                 let problem = world.nodes[home].inspect { $0.problemBlockingNextRun(ofSchedule: schedule.name) } ?? nil
                 // A schedule whose queue or cluster is full fires when there is capacity again.
-                if let problem, problem.hasSuffix("is full"), hasBoundedQueue(schedule, in: view) { break }
-                if problem?.contains("no capacity") == true, MemoryChecker(world).mayLackRoom(forBatchOf: 1) { break }
+                if let problem,
+                    groundTruth.applies(.rejectedFiring, if: isCapacityProblem(problem, of: schedule, in: view))
+                {
+                    break
+                }
                 return Violation(
                     .notFired,
                     "\(schedule.name), version \(schedule.version), should have fired at \(next.milliseconds); the time is "
@@ -90,6 +92,13 @@ final class ScheduleChecker: @unchecked Sendable {
             }
         }
         return nil
+    }
+
+    /// Returns whether `problem` names a lack of capacity that this run's limits can cause.
+    private func isCapacityProblem(_ problem: String, of schedule: ScheduleSettings, in view: View) -> Bool {
+        if problem.hasSuffix("is full") { return hasBoundedQueue(schedule, in: view) }
+        let hasLowLimits = plan.options["max-queued"] < 1000 || plan.options["key-bytes"] > 0
+        return problem.contains("no capacity") && (hasLowLimits || MemoryChecker(world).mayLackRoom(forBatchOf: 1))
     }
 
     /// Returns whether the queue of the schedule's tasks has a limit on its length or bytes.

@@ -8,7 +8,8 @@ import ApusTaskLedger
 /// - The tasks of an ordering key start in the order in which they were acknowledged.
 /// - A deduplication key never has two tasks into which a request could be merged, or two tasks within its period.
 /// - An appended payload runs in exactly one task, unless a client retries a task.
-/// - Every other acknowledged request runs, or a task runs that its policy accepts in its place.
+/// - Every other acknowledged request runs, or a task runs that its policy accepts in its place, unless the task that may
+///   hold the request is *abandoned*: it is cancelled, expires, or fails without an attempt.
 /// - A merged task completes only if the other task has.
 struct SharedKeyChecker {
     struct Start {
@@ -22,6 +23,7 @@ struct SharedKeyChecker {
     private static let repeatWindow = Duration.seconds(20)
 
     let groundTruth: GroundTruth
+    let inspector: ClusterInspector
     var starts: [Start] = []
 
     private func makeViolation(_ invariant: Invariant, _ detail: String) -> Violation {
@@ -56,7 +58,9 @@ struct SharedKeyChecker {
                 return makeViolation(.outOfOrder, "\(id) started after \(other.run.task), a later task of \(key.name)")
             }
             let span = start.run.began - min(request.sentAt, otherRequest.sentAt) + groundTruth.clockError * 2
-            if key.policy == .period, !key.isDisrupted, span < .seconds(SharedKey.periodSeconds) * 0.97 {
+            if key.policy == .period, span < .seconds(SharedKey.periodSeconds) * 0.97,
+                !key.isDisrupted || !mayHaveReleasedPeriod(other.run.task)
+            {
                 return makeViolation(.uniqueTwice, "\(id) and \(other.run.task) both ran within their key's period")
             }
         }
@@ -69,6 +73,11 @@ struct SharedKeyChecker {
             return makeViolation(.payloadLost, "request \(number) ran in \(other?.run.task ?? id), and again in \(id)")
         }
         return nil
+    }
+
+    private func mayHaveReleasedPeriod(_ task: TaskID) -> Bool {
+        guard let history = inspector.history(of: task), inspector.hasAllEntries else { return true }
+        return groundTruth.applies(.abandonedKey, if: history.abandonedAt != nil)
     }
 
     /// The requests that were merged into a cancelled step run in a new task, even if the step has made an attempt.
@@ -102,22 +111,62 @@ struct SharedKeyChecker {
 
     func checkDuplicatesAreMerged() -> Violation? {
         let places = groundTruth.currentRecords { !$0.status.isFinal && $0.spec.isTenantTask && $0.spec.unique != nil }
-        for key in SharedKey.all where !key.isDisrupted && key.policy != .period {
+        for key in SharedKey.all where key.policy != .period {
             let open = places.filter { place in
                 guard place.spec.unique?.key == key.name, let task = groundTruth.currentRecord(of: place.visibleID),
                     !task.status.isFinal, task.mergedInto == nil
                 else { return false }
                 return key.policy == .untilEnd || task.attempts == 0 && place.claimState != .granted
             }
-            guard open.count > 1 else { continue }
+            guard open.count > 1, !key.isDisrupted || !mayHaveUnmergeableTask(key, among: places) else { continue }
             return makeViolation(.uniqueTwice, "\(open.map(\.visibleID)) have the key \(key.name), but were not merged")
         }
         return nil
     }
 
+    /// A request is merged only into the key's latest task, and not if that task is stopping or was retried.
+    private func mayHaveUnmergeableTask(_ key: SharedKey, among places: [TaskRecord]) -> Bool {
+        let isStopping = places.contains { place in
+            guard place.spec.unique?.key == key.name, let task = groundTruth.currentRecord(of: place.visibleID) else {
+                return false
+            }
+            return task.isCancelRequested || task.expires != nil || task.run > 1 || task.status.isFinal
+        }
+        let wasDisrupted = tenantTasks.contains {
+            $0.task.sharedKey == key && ($0.history.abandonedAt != nil || $0.history.run > 1)
+        }
+        return !inspector.hasAllEntries || groundTruth.applies(.abandonedKey, if: isStopping || wasDisrupted)
+    }
+
+    /// The committed tasks, each with the first request of its original payload, in no particular order.
+    private var tenantTasks: [(task: ScenarioTask, history: LedgerHistory.History)] {
+        inspector.histories.values.flatMap(\.tasks.values).filter(\.isTenantTask).compactMap { history in
+            ScenarioTask.decodeAll(from: history.acceptedPayload ?? []).first.map { ($0, history) }
+        }
+    }
+
+    /// Returns whether a task that may have held the request was abandoned after the request was sent.
+    private func mayBeAbandoned(_ number: Int, among requests: [TenantRequest]) -> Bool {
+        guard inspector.hasAllEntries else { return true }
+        let request = requests[number]
+        var hasOwnTask = false
+        for (task, history) in tenantTasks {
+            hasOwnTask = hasOwnTask || task.number == number
+            let mayBeMerged =
+                request.key != nil && request.key?.policy != .ordered && task.sharedKey == request.key
+                && !request.precedes(requests[task.number])
+            guard task.number == number || mayBeMerged, let time = history.abandonedAt, time >= request.sentAt else {
+                continue
+            }
+            return groundTruth.applies(.abandonedKey)
+        }
+        // An `apus.workflow` task may be cancelled before it has submitted its steps.
+        return groundTruth.applies(.abandonedKey, if: request.source == .nestedStep && !hasOwnTask)
+    }
+
     /// Must be called after all tasks have finished.
     func finalViolation(for requests: [TenantRequest]) -> Violation? {
-        for (number, request) in requests.enumerated() where request.acceptedAt != nil && !request.isDisrupted {
+        for (number, request) in requests.enumerated() where request.acceptedAt != nil {
             let hasRun = starts.contains { start in
                 guard start.key == request.key else { return false }
                 return switch request.key?.policy {
@@ -127,7 +176,7 @@ struct SharedKeyChecker {
                 case .untilEnd, .period: true
                 }
             }
-            guard !hasRun else { continue }
+            guard !hasRun, !request.isDisrupted || !mayBeAbandoned(number, among: requests) else { continue }
             return makeViolation(.payloadLost, "no task ran for request \(number): \(request)")
         }
         for record in groundTruth.currentRecords(where: { $0.status == .completed }) {

@@ -45,7 +45,9 @@ struct SubmissionChecker {
             guard world.now - groundTruth.viewSince > .seconds(1) else { continue }
             // Tolerate a missing task that was evicted or is in the registry. A ledger that is being drained for
             // deletion evicts every task that the registry stores.
-            if inspector.history(of: task.id)?.isEvicted == true || world.redis?.results[task.id] != nil { continue }
+            if inspector.history(of: task.id)?.isEvicted == true || world.redis?.hasResult(of: task.id) == true {
+                continue
+            }
             return Violation(
                 .falseReceipt, "the receipt of \(task.id) lists node \(node.index), which does not have the task",
                 at: world.now)
@@ -71,7 +73,7 @@ struct SubmissionChecker {
             // A view that removes this replica may have been installed since the last inspection.
             if let violation = inspector.inspectAllNodes() { return violation }
             guard world.now - groundTruth.viewSince > .seconds(1) else { return nil }
-            if world.redis?.results[id] != nil || exemptions.isOnlyInRegistry(id) { continue }
+            if world.redis?.hasResult(of: id) == true || exemptions.isOnlyInRegistry(id) { continue }
             return Violation(
                 .falseWorkflow,
                 "\(addition.task) received an acknowledgment for adding \(id) to \(addition.workflow), but node \(index) does not have it",
@@ -83,12 +85,6 @@ struct SubmissionChecker {
     /// Checks that a node which rejected `count` tasks as full was really near its capacity. Only unfinished tasks use
     /// capacity; finished tasks that wait to be written to the registry do not.
     func checkCapacityRejection(taskCount count: Int, ofBatch batchSize: Int, onNode node: Int) -> Violation? {
-        // Any node may be a secondary that lacks memory, or the disk space to rewrite its payloads.
-        if world.settings.diskPayloads != nil, world.nodes.contains(where: { groundTruth.mayExitOnDiskFault($0.index) })
-        {
-            return nil
-        }
-        if MemoryChecker(world).mayLackRoom(forBatchOf: batchSize) { return nil }
         let open = world.nodes[node].inspect { core in
             core.servedLedgers.reduce(0) { $0 + $1.copy.state.usage.unfinishedCount }
         }
@@ -97,6 +93,14 @@ struct SubmissionChecker {
             !groundTruth.wasAffectedByFault(node, since: world.now),
             !groundTruth.mayExitOnDiskFault(node), world.now - groundTruth.viewSince > .seconds(5)
         else { return nil }
+        // Any node may be a secondary that lacks memory, or the disk space to rewrite its payloads.
+        let mayLackDiskSpace =
+            world.settings.diskPayloads != nil && world.nodes.contains { groundTruth.mayExitOnDiskFault($0.index) }
+        if groundTruth.applies(
+            .shortOfRoom, if: mayLackDiskSpace || MemoryChecker(world).mayLackRoom(forBatchOf: batchSize))
+        {
+            return nil
+        }
         return Violation(
             .rejectedDespiteCapacity,
             "node \(node) rejected \(count) tasks as full, but has only \(open) of \(world.settings.maxQueued) unfinished tasks",

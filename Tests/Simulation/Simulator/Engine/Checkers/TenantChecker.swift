@@ -8,11 +8,11 @@ final class TenantChecker {
     private let groundTruth: GroundTruth
     private let updateGroundTruth: () -> Violation?
 
-    init(_ groundTruth: GroundTruth, updateGroundTruth: @escaping () -> Violation?) {
+    init(_ groundTruth: GroundTruth, _ inspector: ClusterInspector, updateGroundTruth: @escaping () -> Violation?) {
         self.groundTruth = groundTruth
         self.updateGroundTruth = updateGroundTruth
         limits = KeyLimitChecker(groundTruth)
-        keys = SharedKeyChecker(groundTruth: groundTruth)
+        keys = SharedKeyChecker(groundTruth: groundTruth, inspector: inspector)
     }
 
     /// Checks a handler run that has just started. Must be called from outside any node's process.

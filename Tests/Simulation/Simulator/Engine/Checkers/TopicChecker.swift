@@ -12,7 +12,6 @@ struct TopicChecker {
     private let inspector: ClusterInspector
     private let submissions: Submissions
     private let exemptions: Exemptions
-    private let hasRedisLostData: Bool
     private let exemptUntil: Instant?
 
     init(_ checker: FinalChecker) {
@@ -20,7 +19,6 @@ struct TopicChecker {
         inspector = checker.inspector
         submissions = checker.submissions
         exemptions = checker.exemptions
-        hasRedisLostData = checker.hasRedisLostData
         exemptUntil = checker.groundTruth.exemptUntil
     }
 
@@ -43,9 +41,8 @@ struct TopicChecker {
             guard let message = submissions.topics[topic], let reported = message.tasks else { continue }
             for (name, id) in reported.sorted(by: { $0.key < $1.key })
             where records[id] == nil && !inspector.isExemptFromChecks(id, sentAt: message.sentAt) {
-                guard world.redis?.results[id] == nil, !exemptions.mayBePurged(id),
-                    !(hasRedisLostData && exemptions.isOnlyInRegistry(id)),
-                    !exemptions.mayBeLostWithRegistry(id)
+                guard world.redis?.hasResult(of: id) != true, !exemptions.mayBePurged(id),
+                    !exemptions.mayBeLostAfterEviction(id)
                 else {
                     continue
                 }
@@ -58,7 +55,8 @@ struct TopicChecker {
     private func messageProblem(
         of root: TaskRecord, tasks: [TaskRecord], topic: String, message: SubmittedTopics.Message
     ) -> String? {
-        let hasAllRecords = world.redis?.results[root.id] == nil && !submissions.isBulkPurgeRequested(forQueue: nil)
+        let hasAllRecords =
+            world.redis?.hasResult(of: root.id) != true && !submissions.isBulkPurgeRequested(forQueue: nil)
         if let reported = message.tasks, message.id == root.id {
             let ids = Set(reported.values)
             if let other = tasks.first(where: { !ids.contains($0.id) }) { return "has the unexpected task \(other.id)" }

@@ -15,14 +15,12 @@ struct WorkflowChecker {
     private let world: World
     private let inspector: ClusterInspector
     private let submissions: Submissions
-    private let hasRedisLostData: Bool
     private let exemptions: Exemptions
 
     init(_ checker: FinalChecker) {
         world = checker.world
         inspector = checker.inspector
         submissions = checker.submissions
-        hasRedisLostData = checker.hasRedisLostData
         exemptions = checker.exemptions
     }
 
@@ -62,8 +60,7 @@ struct WorkflowChecker {
 
     /// Returns whether the registry stores the whole workflow, or Redis has lost it or could not store it in time.
     private func isInRegistry(_ id: TaskID) -> Bool {
-        world.redis?.results[id] != nil || hasRedisLostData && exemptions.isOnlyInRegistry(id)
-            || exemptions.mayBeLostWithRegistry(id)
+        world.redis?.hasResult(of: id) == true || exemptions.mayBeLostAfterEviction(id)
     }
 
     private func workflowProblem(

@@ -170,7 +170,9 @@ final class FaultInjector: @unchecked Sendable {
         case .intruder: world.nodes[fault.other].sendUnauthorizedLeave(to: node)
         case .isolateThenRestartOthers:
             connectivity.isolateThenRestartOthers(fault, isolatedNode: victim, after: length)
-        case .clockJump: node.clock.jumpWallClock(by: .seconds(Int64(fault.amount - 10_000)))
+        case .clockJump:
+            groundTruth.lastClockJump = world.now
+            node.clock.jumpWallClock(by: .seconds(Int64(fault.amount - 10_000)))
         case .clockDrift:
             let before = node.clock.drift
             node.clock.setDrift(partsPerMillion: Int64(fault.amount - 10_000))

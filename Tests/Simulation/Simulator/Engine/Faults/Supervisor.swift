@@ -58,7 +58,9 @@ struct Supervisor: FaultSource {
     private func correctClock(of node: SimulatedNode) {
         let wall = Int64(clamping: node.clock.microsecondsSince1970)
         let correct = VirtualClock.epoch + world.now.nanoseconds / 1000
-        if wall < correct { node.clock.jumpWallClock(by: .microseconds(correct - wall)) }
+        guard wall < correct else { return }
+        groundTruth.lastClockJump = world.now
+        node.clock.jumpWallClock(by: .microseconds(correct - wall))
     }
 
     /// Restarts nodes that exited by themselves, as a process supervisor would. Called every 500 ms.
@@ -87,13 +89,14 @@ struct Supervisor: FaultSource {
                 let isOutdated =
                     reason == StoredNode.outdatedCopyExitReason && groundTruth.machines[node.index].wasSetBack
                 guard
-                    reason == SimulatedNode.requestedLeaveReason || isOutdated || injector.disks.hasSeenDiskError(node)
+                    reason == SimulatedNode.requestedLeaveReason || isOutdated
+                        || groundTruth.applies(.diskError, if: injector.disks.hasSeenDiskError(node))
                 else {
                     return Violation(.stoppedItself, "node \(node.index): \(reason)", at: world.now)
                 }
             case .refused(let reason):
                 eventLog.record(world.now, "node \(node.index) fails to start: \(reason)")
-                if injector.disks.hasSeenDiskError(node) { break }
+                if groundTruth.applies(.diskError, if: injector.disks.hasSeenDiskError(node)) { break }
                 guard injector.damage.mayNeedOperator(node) else {
                     return Violation(.refusedToStart, "node \(node.index): \(reason)", at: world.now)
                 }

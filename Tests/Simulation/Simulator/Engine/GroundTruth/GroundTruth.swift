@@ -70,6 +70,7 @@ final class GroundTruth: @unchecked Sendable {
     /// Whether an operator has asked for a forced view.
     private var hasOperatorForcedView = false
     private var names: [NodeName: Int] = [:]
+    private(set) var appliedExemptions: Set<Exemption> = []
 
     /// Whether the plan allows faults that cause unrecoverable data loss.
     private let allowsDataLoss: Bool
@@ -105,6 +106,12 @@ final class GroundTruth: @unchecked Sendable {
     /// has no such ledger.
     func ownerNodeIndex(of id: TaskID) -> Int? {
         (view?.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }?.primary.name).flatMap { names[$0] }
+    }
+
+    /// Returns `condition`, and records that the exemption has applied in this run if it is true.
+    @discardableResult func applies(_ exemption: Exemption, if condition: Bool = true) -> Bool {
+        if condition { appliedExemptions.insert(exemption) }
+        return condition
     }
 
     // MARK: Node names
@@ -174,7 +181,7 @@ final class GroundTruth: @unchecked Sendable {
             abandonedClusters.insert(old.cluster)
             // A node whose `view` an operator has reset founds the cluster with the number of a forced view.
             if view.number >= Limits.forcedJump { hasOperatorForcedView = true }
-            for ledger in old.ledgers + view.ledgers { exemptFromChecks(ledger.id) }
+            for ledger in old.ledgers + view.ledgers { exemptFromChecks(ledger.id, as: .destroyedLedger) }
             digests = [:]
             self.view = nil
         }
@@ -214,7 +221,9 @@ final class GroundTruth: @unchecked Sendable {
             }
         }
         for ledger in view.ledgers where self.view?.ledger(ledger.id)?.replicas != ledger.replicas {
-            if wasDestroyedWhileBeingDecided(ledger, in: view) { exemptFromChecks(ledger.id) }
+            if wasDestroyedWhileBeingDecided(ledger, in: view) {
+                exemptFromChecks(ledger.id, as: .destroyedWhileDeciding)
+            }
         }
         self.view = view
         viewSince = world.now
@@ -392,7 +401,9 @@ final class GroundTruth: @unchecked Sendable {
 
     private func exemptLedgersWithoutIntactReplica(listing node: Int) {
         for ledger in view?.ledgers ?? [] where ledger.hasReplica(on: world.nodes[node].name) {
-            if !ledger.replicas.contains(where: { isIntact($0, of: ledger.id) }) { exemptFromChecks(ledger.id) }
+            if !ledger.replicas.contains(where: { isIntact($0, of: ledger.id) }) {
+                exemptFromChecks(ledger.id, as: .destroyedLedger)
+            }
         }
     }
 
@@ -414,7 +425,8 @@ final class GroundTruth: @unchecked Sendable {
     /// The time up to which committed decisions may have been lost. Nil if no ledger is exempt.
     var exemptUntil: Instant? { exemptLedgers.values.max().map { $0 + .seconds(1) } }
 
-    private func exemptFromChecks(_ ledger: LedgerID) {
+    private func exemptFromChecks(_ ledger: LedgerID, as exemption: Exemption = .forcedView) {
+        applies(exemption)
         exemptLedgers[ledger] = world.now
         // Stop counting the ledger's replicas as damaged. From now on, the contents of the ledger's next primary count
         // as correct.
@@ -431,10 +443,21 @@ final class GroundTruth: @unchecked Sendable {
     var firewallRejectsUntil: Instant?
 
     /// Whether a firewall may have made a live primary appear to have exited.
-    var mayHaveFalseExitProof: Bool { firewallRejectsUntil.map { world.now < $0 + .seconds(5) } ?? false }
+    var mayHaveFalseExitProof: Bool {
+        applies(.falseExit, if: firewallRejectsUntil.map { world.now < $0 + .seconds(5) } ?? false)
+    }
 
     /// The greatest observed difference between any node's wall clock and the true time.
     private(set) var clockError = Duration.zero
+
+    /// The time of the latest jump of a wall clock, or nil if there was none.
+    var lastClockJump: Instant?
+
+    /// Returns whether a wait that began at `time` may have been shortened, because a node that restarts after a clock
+    /// jump takes the jump for elapsed time.
+    func mayHaveClockJumped(since time: Instant) -> Bool {
+        applies(.clockJump, if: lastClockJump.map { $0 >= time } ?? false)
+    }
 
     func recordMaxClockError() { for node in world.nodes { clockError = max(clockError, node.clock.wallError) } }
 

@@ -16,8 +16,7 @@ struct SharedKey: Codable, Hashable, Sendable {
     static let all = Policy.allCases.flatMap { policy in [false, true].map { Self(policy: policy, isDisrupted: $0) } }
 
     let policy: Policy
-    /// Whether the key's tasks may fail, expire, or be cancelled or retried by a client. That also affects their
-    /// duplicates, so only the other keys show whether a request was lost.
+    /// Whether the key's tasks may fail, expire, or be cancelled or retried by a client.
     let isDisrupted: Bool
 
     var name: String { policy.rawValue + (isDisrupted ? "-disrupted" : "") }

@@ -41,18 +41,17 @@ package final class ModelRun {
 
     /// Runs the test for one seed, followed by `QueueModelRun`.
     /// `KeyModelRun` runs last.
-    /// - Returns: The first difference from the model and the actions that led to it, or nil if there is no difference.
-    package static func runAndDescribeFailure(seed: UInt64) -> String? {
+    package static func verdict(forSeed seed: UInt64) -> ModelVerdict {
         var run: ModelRun?
         do {
             run = try ModelRun(seed: seed)
             for _ in 0..<actionsPerRun { try run?.performRandomAction() }
-            try run?.promises.timeOutNestedWorkflowTasks()
+            try run?.promises.submitWorkflowOfFinishedTask()
         } catch {
-            return (["seed \(seed): \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  ")
+            return .failed((["seed \(seed): \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  "))
         }
         run = nil
-        return QueueModelRun.runAndDescribeFailure(seed: seed) ?? KeyModelRun.runAndDescribeFailure(seed: seed)
+        return QueueModelRun.verdict(forSeed: seed).followed(by: KeyModelRun.verdict(forSeed: seed))
     }
 
     private init(seed: UInt64) throws {

@@ -22,14 +22,15 @@ final class QueueModelRun {
     /// When the oldest running short visibility timeout began.
     private var timersSince: Instant?
 
-    static func runAndDescribeFailure(seed: UInt64) -> String? {
+    static func verdict(forSeed seed: UInt64) -> ModelVerdict {
         var run: QueueModelRun?
         do {
             run = try QueueModelRun(seed: seed)
             for _ in 0..<actionsPerRun { try run?.performRandomAction() }
-            return nil
+            return .passed
         } catch {
-            return (["seed \(seed), SQS queues: \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  ")
+            return .failed(
+                (["seed \(seed), SQS queues: \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  "))
         }
     }
 

@@ -15,6 +15,7 @@ final class RestoreRun: @unchecked Sendable {
     private let eventLog: EventLog
     private let cluster: APICluster
     private let groundTruth: GroundTruth
+    private let inspector: ClusterInspector
     private let checker: TenantChecker
     private var violation: Violation?
 
@@ -27,13 +28,14 @@ final class RestoreRun: @unchecked Sendable {
         cluster = try APICluster(settings)
         for node in cluster.world.nodes { node.clock.jumpWallClock(by: time - Instant.zero) }
         groundTruth = GroundTruth(cluster.world, allowsDataLoss: false)
-        checker = TenantChecker(groundTruth, updateGroundTruth: groundTruth.recordStoredViews)
+        inspector = ClusterInspector(groundTruth, Submissions(), eventLog)
+        checker = TenantChecker(groundTruth, inspector, updateGroundTruth: groundTruth.recordStoredViews)
     }
 
     /// Returns the number of attempts that were checked.
     func restoreAndCheck(_ backup: [UInt8]) throws -> Int {
         let world = cluster.world
-        let prefetchChecker = PrefetchChecker(world, ClusterInspector(groundTruth, Submissions(), eventLog))
+        let prefetchChecker = PrefetchChecker(world, inspector)
         let workers = SimulatedWorkers(plan, world: world, prefetchChecker: prefetchChecker, eventLog: eventLog)
         workers.stopFaults()
         workers.start()

@@ -27,7 +27,7 @@ struct RunCheckers {
         payloads = PayloadChecker(groundTruth.world, inspector, submissions)
         memory = MemoryChecker(groundTruth.world)
         placement = PlacementChecker(groundTruth)
-        tenants = TenantChecker(groundTruth, updateGroundTruth: inspector.inspectAllNodes)
+        tenants = TenantChecker(groundTruth, inspector, updateGroundTruth: inspector.inspectAllNodes)
     }
 
     /// The number of times that each check applied, by its name in the report.

@@ -6,7 +6,7 @@
 package struct Shrinker {
     private let request: SimulationRequest
     private let property: String
-    private let run: (SimulationRequest) -> SimulationReport
+    private let run: (SimulationRequest) -> SimulationReport?
     private var budget: Int
     private let fixed: [String]
     private var filter: PlanFilter
@@ -18,10 +18,10 @@ package struct Shrinker {
     /// - Parameters:
     ///   - failed: The report that `request` produced.
     ///   - attempts: The maximum number of runs.
-    ///   - run: Runs one simulation.
+    ///   - run: Runs one simulation, or returns nil to end the search.
     package init(
         _ request: SimulationRequest, _ failed: SimulationReport, attempts: Int,
-        run: @escaping (SimulationRequest) -> SimulationReport
+        run: @escaping (SimulationRequest) -> SimulationReport?
     ) throws {
         let settings = try PlanSettings(request.settings)
         self.request = request
@@ -62,7 +62,10 @@ package struct Shrinker {
         budget -= 1
         var smaller = request
         smaller.settings = fixed + extra + filter.arguments
-        let report = run(smaller)
+        guard let report = run(smaller) else {
+            budget = 0
+            return false
+        }
         guard report.failure?.property == property else { return false }
         self.filter = filter
         self.extra = extra

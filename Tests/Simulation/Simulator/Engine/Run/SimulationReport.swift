@@ -18,6 +18,10 @@ package struct SimulationReport: Codable, Sendable {
 
     package var seed: UInt64
     package var failure: Failure?
+    /// Why the final checks could not be made. Nil if they were, or if the run failed before them.
+    package var inconclusiveReason: String?
+    /// The raw values of the exemptions that kept a check from being made or from failing.
+    package var exemptions: [String] = []
     /// The options and faults, as lines of text. Empty unless the run failed.
     package var plan: [String] = []
     /// The last lines of the event log. Empty unless the run failed.

@@ -351,6 +351,7 @@ package final class SimulationRun: @unchecked Sendable {
             guard last.invariant.mayResolveWithTime, let healedAt, world.now - healedAt < timeout else {
                 return recordViolation(last)
             }
+            groundTruth.applies(.avoidedNode, if: world.now - healedAt >= recoveryTimeout)
             advanceTime(until: { false }, atMost: .seconds(5))
             recordViolation(checkers.inspector.inspectAllNodes())
         }
@@ -380,7 +381,9 @@ package final class SimulationRun: @unchecked Sendable {
     }
 
     private func runDrill() {
-        guard let cluster = makeDrillCluster(label: "drill"), plan.options.drill.applies(to: cluster) else { return }
+        guard plan.options.drill != .none, let cluster = makeDrillCluster(label: "drill"),
+            !groundTruth.applies(.skippedDrill, if: !plan.options.drill.applies(to: cluster))
+        else { return }
         do {
             try plan.options.drill.run(on: cluster)
             hasPassedDrill = true
@@ -431,7 +434,9 @@ package final class SimulationRun: @unchecked Sendable {
         func isIncomplete(_ ledger: LedgerHistory) -> Bool {
             groundTruth.view?.ledger(ledger.id) == nil && ledger.tasks.values.contains { $0.end == nil }
         }
-        guard ledgers.allSatisfy(\.isComplete), !ledgers.contains(where: isIncomplete) else { return }
+        guard checkers.inspector.hasAllEntries,
+            !groundTruth.applies(.historyGap, if: ledgers.contains(where: isIncomplete))
+        else { return }
         if let problem = archiveChecker?.firstMismatch(with: ledgers) {
             recordViolation(Violation(.falseArchive, problem, at: world.now))
         }
@@ -463,8 +468,7 @@ package final class SimulationRun: @unchecked Sendable {
             world: world, groundTruth: groundTruth, inspector: checkers.inspector, memory: checkers.memory,
             placement: checkers.placement, submissions: submissions,
             exemptions: checkers.responses.exemptions,
-            clients: clients,
-            hasRedisLostData: checkers.responses.exemptions.hasRedisLostData(), allowsDataLoss: plan.allowsDataLoss)
+            clients: clients, allowsDataLoss: plan.allowsDataLoss)
     }
 
     /// Runs the simulation until `condition` holds, a violation occurs or `limit` has passed. Returns whether the
@@ -533,6 +537,14 @@ package final class SimulationRun: @unchecked Sendable {
         if let healedAt, let healthyAt { report.secondsToHealth = Double((healthyAt - healedAt).nanoseconds) / 1e9 }
         report.worstGap = gaps.longestSeconds
         guard let counters = clients?.counters else { return report }
+        if violation == nil, finalChecker.isClusterDestroyed {
+            report.inconclusiveReason = "the faults destroyed the whole cluster"
+        }
+        groundTruth.applies(.dataLoss, if: plan.allowsDataLoss || !groundTruth.exemptLedgers.isEmpty)
+        for cause in checkers.runs.duplicates.keys {
+            groundTruth.applies(cause == .unreliableNetwork ? .workerRepeat : .repeatAfterFault)
+        }
+        report.exemptions = groundTruth.appliedExemptions.map(\.rawValue).sorted()
         report.counts = [
             "tasks": counters.accepted, "submissions rejected": counters.rejected, "unconfirmed": counters.unconfirmed,
             "without response": counters.withoutResponse, "lookups": counters.lookups,

@@ -99,11 +99,17 @@ package final class VirtualRedis: @unchecked Sendable {
 
     // MARK: Inspection
 
-    /// The token and JSON document of each unexpired outcome, for the checkers.
+    /// The token and JSON document of each unexpired outcome, for the checkers. This decodes all of them.
     package var results: [TaskID: (token: FencingToken, document: [UInt8])] {
         stored.filter { $0.value.until > timeline.now }.mapValues {
             ($0.token, CompactOutcome.jsonDocument(fromStored: $0.document))
         }
+    }
+
+    func hasResult(of id: TaskID) -> Bool { stored[id].map { $0.until > timeline.now } ?? false }
+
+    func resultDocument(of id: TaskID) -> [UInt8]? {
+        hasResult(of: id) ? stored[id].map { CompactOutcome.jsonDocument(fromStored: $0.document) } : nil
     }
 
     /// Every result write, including results that were later removed or overwritten, for the checkers.

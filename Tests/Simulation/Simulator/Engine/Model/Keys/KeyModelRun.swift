@@ -35,18 +35,17 @@ package final class KeyModelRun {
     /// One of the possible states. They all agree on the statuses of the tasks.
     private var model: KeyModel { comparison.states[0] }
 
-    package static func runAndDescribeFailure(seed: UInt64) -> String? {
+    package static func verdict(forSeed seed: UInt64) -> ModelVerdict {
         var run: KeyModelRun?
         do {
             run = try KeyModelRun(seed: seed)
             for _ in 0..<actionsPerRun { try run?.performRandomAction() }
             try run?.completeAllTasks()
-            return nil
+            return .passed
         } catch is KeyModel.TooManyStates {
-            print("seed \(seed), keys: ended early, because the model has too many possible states")
-            return nil
+            return .inconclusive("the model of keys has too many possible states")
         } catch {
-            return (["seed \(seed), keys: \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  ")
+            return .failed((["seed \(seed), keys: \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  "))
         }
     }
 
