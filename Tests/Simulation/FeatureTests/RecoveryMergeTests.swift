@@ -98,7 +98,8 @@ import Testing
         #expect(try cluster.get(id)["status"] == "completed")
     }
 
-    /// The first node bootstraps a new cluster, and does not know the ledgers that it has no replica of.
+    /// The first node bootstraps a new cluster, and does not know the ledgers that it has no replica of. From the second
+    /// time on, the terms have already jumped, by a random amount.
     @Test(arguments: [3, 5]) func tasksSurviveIfEveryNodeLosesItsView(nodes: Int) throws {
         let cluster = try makeCluster(nodes: nodes)
         // The first node gets the ledger with the highest ID, so that a new cluster would reuse none of the others.
@@ -106,15 +107,17 @@ import Testing
         try cluster.waitUntilReplicated()
         try cluster.restartNode(0)
         cluster.world.run(for: .seconds(10))
-        let ids = try (0..<3 * nodes).map { try cluster.submit(at: $0 % nodes) }
-        for node in cluster.world.nodes { node.crash(.kill) }
-        for node in cluster.world.nodes {
-            for name in ["view", "view.copy"] { node.disk.damageFile(named: name, with: .removal) }
-            try #require(try node.repairDataDirectory())
-            node.start()
+        for _ in 0..<3 {
+            let ids = try (0..<3 * nodes).map { try cluster.submit(at: $0 % nodes) }
+            for node in cluster.world.nodes { node.crash(.kill) }
+            for node in cluster.world.nodes {
+                for name in ["view", "view.copy"] { node.disk.damageFile(named: name, with: .removal) }
+                try #require(try node.repairDataDirectory())
+                node.start()
+            }
+            cluster.world.run(for: .seconds(30))
+            #expect(try statuses(of: ids, in: cluster) == ["pending"])
         }
-        cluster.world.run(for: .seconds(30))
-        #expect(try statuses(of: ids, in: cluster) == ["pending"])
     }
 
     @Test func nodeThatHasLostItsViewDoesNotImportADeletedLedger() throws {

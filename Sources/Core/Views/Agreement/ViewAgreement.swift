@@ -543,9 +543,11 @@ public struct ViewAgreement: Sendable {
                 id: id, term: Term(term.rawValue &+ (jump?.jump ?? 1)), primary: myself.replica, secondaries: [],
                 founder: id == home.id ? myself.replica : StoreHolder(name: myself.id.name, store: StoreID(0)))
         }
+        // The terms may have jumped before, and no term may exceed the view number (`LedgerPlan.foundingTerm`).
         adoptDecidedView(
             View(
-                number: jump?.jump ?? 1, cluster: cluster, members: [myself], voters: [myself.voter], ledgers: ledgers,
+                number: ledgers.map(\.term.rawValue).max() ?? 1, cluster: cluster, members: [myself],
+                voters: [myself.voter], ledgers: ledgers,
                 nextLedger: LedgerID((ledgers.last?.id ?? home.id).rawValue &+ 1 &+ (jump?.ledgerJump ?? 0)),
                 shards: Array(repeating: home.id, count: Limits.keyShards), settings: settings),
             at: .zero)
