@@ -133,6 +133,18 @@ import Testing
         #expect(try Set(tasks.map { try cluster.get($0)["status"] }) == ["completed"])
     }
 
+    @Test func taskDoesNotFailWhileItsWorkflowIsUnconfirmed() throws {
+        cluster.world.nodes[2].disk.stall.begin(.writes)
+        let tasks = try (0..<12).map { _ in
+            try cluster.post("/api/tasks", #"{\#(Self.nested), "max_retries": 0}"#, at: 0)
+        }
+        cluster.world.run(for: .seconds(7))
+        cluster.world.nodes[2].disk.stall.endAll()
+        cluster.world.run(for: .seconds(15))
+        #expect(try cluster.runReadyTasks().count == 2 * tasks.count)
+        #expect(try Set(tasks.map { try cluster.get($0)["status"] }) == ["completed"])
+    }
+
     @Test func workflowThatArrivesAfterItsTaskHasFinishedIsCancelled() throws {
         try StandingPromises(cluster).submitWorkflowOfFinishedTask()
     }

@@ -164,10 +164,18 @@ public final class NestedWorkflowHandler: TaskHandler {
     ) async throws -> (status: Int, body: [UInt8]) {
         let api = api.withLock { isInSaga ? $0?.inSaga : $0 }
         guard let response = await api?.sendRequest(method: method, path: path, body: body, headers: headers),
-            response.status != 503,
-            response.status != 504
+            !Self.isUndecided(status: response.status, body: response.body)
         else { throw Self.suspensionWhileUnavailable }
         return response
+    }
+
+    /// Returns whether a response leaves open that this or an earlier request has started the workflow.
+    private static func isUndecided(status: Int, body: [UInt8]) -> Bool {
+        let kinds: [Problem.Kind] = [.unavailable, .unconfirmed, .diskFull]
+        return kinds.contains { $0.status.code == status }
+            || status == 409
+                && JSONPullParser.rawValue(atPath: ["type"], in: body)?.contains(Problem.Kind.keyPending.rawValue.utf8)
+                    == true
     }
 
     private static func handlerError(forStatusCode status: Int, responseBody body: [UInt8]) -> HandlerError {
