@@ -1,5 +1,6 @@
 import ApusMutator
 import ApusPrimitives
+import ApusViews
 import Testing
 
 @testable import ApusSimulator
@@ -44,6 +45,20 @@ import Testing
         _ = try receive(visibility: 10)
         cluster.world.run(for: .milliseconds(100))
         if ownerIsKilled { try cluster.killOwner(of: id) }
+        try expectReturn(at: delivery + .seconds(10))
+    }
+
+    @Test func timeoutDoesNotRunWhileTheResponseWaitsForAnotherOwner() throws {
+        let ledger = try #require(
+            try cluster.newestView.ledgers.first { TaskID.tag(of: $0.id) == TaskID(id)?.ledgerTag })
+        let contact = try #require(cluster.world.nodes.first { $0.name == ledger.primary.name }).index
+        let slow = try #require(cluster.world.nodes.first { !ledger.hasReplica(on: $0.name) })
+        try cluster.send("other", to: "q", at: slow.index)
+        slow.disk.stall.begin(.writes)
+        cluster.world.schedule(after: .milliseconds(900)) { slow.disk.stall.endAll() }
+        let delivery = cluster.world.now + .milliseconds(900)
+        let messages = try cluster.receive(from: "q", visibility: 10, at: contact)
+        try cluster.delete(try #require(messages.first { $0.id != id }), from: "q")
         try expectReturn(at: delivery + .seconds(10))
     }
 

@@ -75,7 +75,7 @@ struct LeaseAcquirer: Sendable {
         }
 
         /// Adds an owner's response to the request for `selection`.
-        mutating func add(_ grant: WorkerGrant, for selection: OfferBook.Selection) {
+        mutating func add(_ grant: WorkerGrant, for selection: OfferBook.Selection, receivedAt: Instant) {
             stopped += grant.stopped
             for (index, assignment) in grant.assignments.enumerated() {
                 var task = LeasedTask(
@@ -85,6 +85,7 @@ struct LeaseAcquirer: Sendable {
                 task.attemptNumber = assignment.attemptNumber
                 task.isPrefetched = index >= selection.wanted
                 task.firstLeasedAt = assignment.firstLeasedAt
+                task.receivedAt = request.isFixed ? receivedAt : nil
                 task.maxRunning = assignment.maxRunning
                 let position =
                     index < selection.positions.count ? selection.positions[index] : Limits.leasesPerWorker + index
@@ -212,12 +213,12 @@ struct LeaseAcquirer: Sendable {
             if selection.isLeasing {
                 await node.workerRequests.recordLeaseResponse(to: selection, for: interest, grant: grant)
             }
-            return grant
+            return (grant, node.now)
         }
         round.isShort = false
-        for ((selection, ownerRequest), grant) in zip(requests, grants) {
+        for ((selection, ownerRequest), (grant, receivedAt)) in zip(requests, grants) {
             if !ownerRequest.listed.isEmpty, grant?.hasUnknownLeases != false { round.isRenewalIncomplete = true }
-            if let grant { round.add(grant, for: selection) }
+            if let grant { round.add(grant, for: selection, receivedAt: receivedAt) }
             round.isShort = round.isShort || grant?.assignments.count ?? 0 < selection.preferredTasks.count
         }
         if !round.tasks.isEmpty { round.undeliveredSince = round.undeliveredSince ?? startedAt }

@@ -53,7 +53,19 @@ struct NodeWorkerService: WorkerService {
         }
         let response = await pollForTasks(request, for: poll)
         await node.workerRequests.endPoll(poll)
-        return response
+        guard case .tasks(let tasks, let stopped) = response, request.leaseDuration > .zero else { return response }
+        return .tasks(await restartingDelayedLeases(of: tasks, lasting: request.leaseDuration), stopped: stopped)
+    }
+
+    /// Restarts the fixed leases that have waited here for a slower owner, and leaves out those that have ended meanwhile.
+    private func restartingDelayedLeases(of tasks: [LeasedTask], lasting duration: Duration) async -> [LeasedTask] {
+        func waitTime(of task: LeasedTask) -> Duration { node.now - (task.receivedAt ?? node.now) }
+        let delayed = tasks.filter { waitTime(of: $0) > Limits.negligibleDeliveryDelay }.map(\.lease)
+        guard !delayed.isEmpty else { return tasks }
+        guard let stopped = await extendLeases(delayed, by: duration) else {
+            return tasks.filter { waitTime(of: $0) < duration }
+        }
+        return tasks.filter { task in !stopped.contains { $0.lease == task.lease } }
     }
 
     private func pollForTasks(_ request: LeaseRequest, for poll: WorkerRequests.Poll) async -> LeaseResponse {

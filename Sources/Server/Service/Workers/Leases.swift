@@ -63,6 +63,8 @@ public struct LeasedTask: Sendable, Hashable {
     public var attemptNumber: UInt32
     /// When the task was first leased. Nil unless the lease is fixed.
     public var firstLeasedAt: Timestamp?
+    /// When the grant reached the consumer's node. Nil unless the lease is fixed.
+    public var receivedAt: Instant?
     /// How many tasks the worker may run while it holds this one, which may crash workers. Nil if there is no limit.
     public var maxRunning: UInt32?
 

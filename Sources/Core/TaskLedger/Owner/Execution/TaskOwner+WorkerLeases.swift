@@ -489,7 +489,7 @@ extension Limits {
     /// The maximum number of tasks that a worker can prefetch in one request.
     public static let prefetchTasks = 100
     /// The delay of a grant up to which its deadlines are left unchanged, which saves work for each task.
-    static let negligibleDeliveryDelay = Duration.milliseconds(50)
+    public static let negligibleDeliveryDelay = Duration.milliseconds(50)
     /// A task is not prefetched if it expires within this time.
     static let prefetchExpiryMargin = Duration.seconds(1)
     /// A task is not prefetched if its timeout is shorter.
