@@ -43,8 +43,10 @@ struct NodeSubmissionService: SubmissionService {
         guard !outdated.isEmpty else { return outcomes }
         for (index, outcome) in zip(outdated, await submitUnderCurrentSettings(outdated.map { specs[$0] })) {
             // A task that may have been accepted must not be reported as definitely rejected.
-            if case .rejected(.keyPending) = outcomes[index], case .rejected(.unavailable) = outcome { continue }
-            outcomes[index] = outcome
+            switch (outcomes[index], outcome) {
+            case (_, .accepted), (_, .rejected(.keyConflict)), (.rejected(.unavailable), _): outcomes[index] = outcome
+            default: break
+            }
         }
         return outcomes
     }
