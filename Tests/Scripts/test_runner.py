@@ -14,7 +14,7 @@ import report
 import skips
 from deadlines import until
 from machine import SAMPLE_SECONDS, CPUHeadroom
-from progress import Progress
+from progress import Progress, as_prerequisite, verdict_of
 from runner import CORES, NOT_RUN, PORTS_PER_JOB, Load, Runner, Step
 
 pytestmark = pytest.mark.second_tier
@@ -56,7 +56,7 @@ def test_a_resumed_run_repeats_only_unfinished_steps_and_their_prerequisites(tmp
 
     def resume():
         progress, runner = Progress(tmp_path / "commit.json"), Runner(tmp_path, 2)
-        runner.on_result = lambda result, follow_ups: progress.record(result.step.name, not result.failed, follow_ups)
+        runner.on_result = lambda result, follow_ups: progress.record(result.step.name, verdict_of(result, bool), follow_ups)
         runner.run([progress.skipping_passed(step) for step in steps])
         capsys.readouterr()
         return set(runner.results), progress.print_status(steps)
@@ -71,7 +71,17 @@ def test_a_resumed_run_repeats_only_unfinished_steps_and_their_prerequisites(tmp
 def test_a_step_with_an_unexpected_skip_or_a_warning_has_not_passed_the_release_check(tmp_path):
     warning = shell("warning", f"echo '{os.getcwd()}/Sources/A.swift:1:2: warning: unused'")
     runner = run(tmp_path, shell("clean", "true"), shell("skipped", f"echo 'needs root'; exit {NOT_RUN}"), warning)
-    assert [name for name, result in runner.results.items() if report.has_passed_strictly(result, lambda reason: False)] == ["clean"]
+    progress = Progress(tmp_path / "commit.json")
+    for name, result in runner.results.items():
+        progress.record(name, verdict_of(result, lambda reason: False), [])
+    progress.record("warning", "passed", [])
+    assert [progress.verdict(name) for name in ("clean", "skipped", "warning")] == ["passed", "FAILED", "WARNED"]
+
+
+def test_a_named_step_does_not_run_the_follow_ups_of_its_prerequisite(tmp_path):
+    build = shell("build", "true", follow_ups=lambda: [shell("unit", "true")])
+    runner = run(tmp_path, as_prerequisite(build), as_prerequisite(shell("lint", "true")), shell("named", "true", after=("build",)))
+    assert list(runner.results) == ["build", "named"]
 
 
 def test_a_busy_machine_runs_one_job_for_each_core(tmp_path):

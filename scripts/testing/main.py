@@ -1,7 +1,6 @@
 """The options of `scripts/test`, and the steps that each selects."""
 
 import argparse
-import dataclasses
 import fcntl
 import os
 import pathlib
@@ -16,7 +15,7 @@ import report
 import skips
 import tiers
 from machine import CPUHeadroom, directory_in_memory
-from progress import Progress, current_commit
+from progress import Progress, as_prerequisite, current_commit, verdict_of
 from runner import CORES, MAX_JOBS, Result, Runner, Step
 from tiers import Tier
 
@@ -114,7 +113,7 @@ def release_check_progress(options: argparse.Namespace) -> Progress | None:
 def only_named(steps: list[Step], names: list[str]) -> list[Step]:
     for name in set(names) - {step.name for step in steps}:
         sys.exit(f"test: --step: there is no step {name!r}; choose from: {'; '.join(step.name for step in steps)}")
-    return [dataclasses.replace(step, is_optional=step.name not in names) for step in steps]
+    return [step if step.name in names else as_prerequisite(step) for step in steps]
 
 
 def selected_groups(options: argparse.Namespace) -> set[str]:
@@ -210,8 +209,9 @@ def run_and_report(steps: list[Step], tests: plan.Plan, options: argparse.Namesp
         return not is_strict or skips.is_expected(reason, tests.is_thorough)
 
     def record(result: Result, follow_ups: list[Step]) -> None:
-        if progress:
-            progress.record(result.step.name, report.has_passed_strictly(result, is_skip_allowed), follow_ups)
+        # The files may have changed during the run.
+        if progress and progress.commit == current_commit():
+            progress.record(result.step.name, verdict_of(result, is_skip_allowed), follow_ups)
 
     runner = Runner(tests.scratch / "test-logs", options.jobs, CPUHeadroom().admits_step)
     runner.on_result = record

@@ -6,9 +6,12 @@ import json
 import pathlib
 import subprocess
 
-from runner import Step
+from report import WARNING_LINE, skips_by_reason
+from runner import Result, Step
 
 PASSED, FAILED, NOT_RUN = "passed", "FAILED", "not run"
+#: The compiler printed a warning. The verdict stays, because repeating the build would compile nothing.
+WARNED = "WARNED"
 
 
 def current_commit() -> str | None:
@@ -20,17 +23,30 @@ def current_commit() -> str | None:
     return commit.stdout.strip() if commit.returncode == 0 and not changes.stdout else None
 
 
+def verdict_of(result: Result, is_skip_allowed: collections.abc.Callable[[str], bool]) -> str:
+    if WARNING_LINE.search(result.output):
+        return WARNED
+    return PASSED if result.code == 0 and all(map(is_skip_allowed, skips_by_reason([result]))) else FAILED
+
+
+def as_prerequisite(step: Step) -> Step:
+    """Makes the step and its follow-ups run only for steps that need them."""
+    return dataclasses.replace(step, is_optional=True, follow_ups=lambda: [as_prerequisite(follow_up) for follow_up in step.follow_ups()])
+
+
 class Progress:
     """The latest verdict of each step. A step with follow-ups has passed only when they have too."""
 
     def __init__(self, file: pathlib.Path) -> None:
         self._file = file
+        self.commit = file.stem
         stored = json.loads(file.read_text()) if file.exists() else {}
         self._verdicts: dict[str, str] = stored.get("verdicts", {})
         self._follow_ups: dict[str, list[str]] = stored.get("follow_ups", {})
 
-    def record(self, name: str, has_passed: bool, follow_ups: collections.abc.Sequence[Step]) -> None:
-        self._verdicts[name] = PASSED if has_passed else FAILED
+    def record(self, name: str, verdict: str, follow_ups: collections.abc.Sequence[Step]) -> None:
+        if self._verdicts.get(name) != WARNED:
+            self._verdicts[name] = verdict
         self._follow_ups[name] = [step.name for step in follow_ups]
         self._file.parent.mkdir(parents=True, exist_ok=True)
         # A rename is atomic, so an interrupted run keeps the earlier verdicts.
@@ -40,7 +56,7 @@ class Progress:
 
     def verdict(self, name: str) -> str:
         verdicts = {self._verdicts.get(name, NOT_RUN), *map(self.verdict, self._follow_ups.get(name, []))}
-        return next(verdict for verdict in (FAILED, NOT_RUN, PASSED) if verdict in verdicts)
+        return next(verdict for verdict in (FAILED, WARNED, NOT_RUN, PASSED) if verdict in verdicts)
 
     def print_status(self, steps: list[Step]) -> bool:
         """Returns whether all steps have passed."""
@@ -50,7 +66,7 @@ class Progress:
                 if self.verdict(name) != PASSED:
                     print(f"{self.verdict(name):7}    {name}")
         count = sum(self.verdict(step.name) == PASSED for step in steps)
-        print(f"{count} of {len(steps)} steps have passed on commit {self._file.stem[:12]}")
+        print(f"{count} of {len(steps)} steps have passed on commit {self.commit[:12]}")
         return count == len(steps)
 
     def skipping_passed(self, step: Step) -> Step:

@@ -53,10 +53,6 @@ def print_summary(runner: Runner, is_skip_allowed: collections.abc.Callable[[str
     return not failures
 
 
-def has_passed_strictly(result: Result, is_skip_allowed: collections.abc.Callable[[str], bool]) -> bool:
-    return result.code == 0 and all(map(is_skip_allowed, skips_by_reason([result]))) and not WARNING_LINE.search(result.output)
-
-
 def skips_by_reason(results: list[Result]) -> dict[str, list[str]]:
     """The names of the skipped tests, and of the steps that this machine cannot run."""
     skips = collections.defaultdict(list)
