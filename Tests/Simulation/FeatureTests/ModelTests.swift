@@ -14,6 +14,11 @@ import Testing
     /// The restore cancels a task, whose duplicate must not pass the tasks that are restored after it.
     @Test func claimDuringARestoreKeepsTheOrder() { #expect(KeyModelRun.verdict(forSeed: 82) == .passed) }
 
+    /// The restore withdraws a running step before its reservation, which has the merged tasks' payloads, is restored.
+    @Test func mergedTaskWaitsForASuccessorThatIsRestoredLater() {
+        #expect(KeyModelRun.verdict(forSeed: 9_320_283) == .passed)
+    }
+
     /// Two homes refuse a node's key reports at different times, because they are still in the previous view.
     @Test func eachRefusedKeyReportIsResentPromptly() {
         #expect(QueueModelRun.verdict(forSeed: 902_045) == .passed)

@@ -163,7 +163,7 @@ extension TaskOwner {
 
     /// Returns whether a restore may still be in progress, so that a parent task that no node knows may yet arrive from
     /// the backup.
-    func awaitsRestoredParents(at now: Instant) -> Bool {
+    public func awaitsRestoredParents(at now: Instant) -> Bool {
         ledgers.indices.contains { index in
             let name = OrphanedCopy.restoreInProgressMarkerKey(of: ledgers[index].primary.id)
             return ledgers[index].primary.state.keys[name].map { $0.expiresAt > now } ?? false

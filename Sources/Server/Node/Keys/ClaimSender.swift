@@ -56,12 +56,14 @@ final class ClaimSender {
 
     private func followSuccessor(of task: TaskRecord, in view: View, on queue: isolated OwnedQueue) async {
         var exists: Bool?
+        // The reservation from which the successor is made may not have been restored yet.
+        let isRestoring = queue.owner.awaitsRestoredParents(at: node.now)
         if let other = task.mergedInto, let claim = task.spec.keyClaim,
             await confirmRelease(of: claim, by: other, in: view, on: queue)
         {
             switch await node.taskFinder.findTask(TaskID(successorOf: other, run: 1), wait: .zero) {
             case .found, .archived: exists = true
-            case .unknown, .expired: exists = false
+            case .unknown, .expired: exists = isRestoring ? nil : false
             case .unavailable: break
             }
         }
