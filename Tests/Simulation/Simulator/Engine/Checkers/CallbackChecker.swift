@@ -68,7 +68,8 @@ struct CallbackChecker {
                 // dead letter that was purged.
                 if submissions.isBulkPurgeRequested(forQueue: nil) || submissions.firstSendTime(of: content.id) != nil
                     || world.redis?.hasResult(of: content.id) == true
-                    || inspector.isExemptFromChecks(content.id, sentAt: nil) || exemptions.hasRedisLostData()
+                    || inspector.isExemptFromChecks(content.id, sentAt: nil)
+                    || exemptions.mayBeLostAfterEviction(content.id)
                 {
                     continue
                 }

@@ -90,9 +90,12 @@ struct FinalChecker {
                 } ?? nil
             guard let (ledger, count, task) = open else { continue }
             let cause = node.inspect { $0.waitCause(of: task.id) }.flatMap(\.self)
+            let parents = task.pendingParents.map {
+                "\($0) (\(groundTruth.currentRecord(of: $0)?.status.name ?? "in no ledger"))"
+            }
             return
                 "\(count) tasks of \(ledger) at node \(node.index) are unfinished: \(task.id) (\(task.spec.type)) is "
-                + "\(task.status.name), \(cause.map { "\($0)" } ?? "no wait reason"), "
+                + "\(task.status.name), \(cause.map { "\($0)" } ?? "no wait reason"), waiting for \(parents), "
                 + "in \(String(describing: groundTruth.view?.settings.queueSettings(named: task.spec.queue))), "
                 + "attempt \(task.attempts), \(task.interruptions) interruptions, lease \(task.lease.map { "\($0)" } ?? "none"); "
                 + task.transitions(acceptedBy: nil).map { "\($0.kind) \($0.run)/\($0.attempt ?? 0) \($0.at)" }

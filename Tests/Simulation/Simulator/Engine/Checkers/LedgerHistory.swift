@@ -37,6 +37,7 @@ struct LedgerHistory {
         var acceptedPayload: [UInt8]?  // Bound: `Limits.payloadBytes`.
         var isEvicted = false
         var isTenantTask = false
+        var isCallback = false
         /// When a run was last seen to be cancelled, to expire, or to fail without a lease. Nil if none has.
         var abandonedAt: Instant?
         var isCancelRequested = false
@@ -71,6 +72,7 @@ struct LedgerHistory {
         mutating func recordSpec(_ spec: TaskSpec) {
             isScenarioTask = spec.isScenarioTask
             isTenantTask = spec.isTenantTask
+            isCallback = spec.type == TaskSpec.deliveryType
             removableRef = spec.addedBy == nil ? nil : spec.workflow?.ref
             isWorkflow = spec.kind == .workflow
             startsWorkflow = spec.type == TaskSpec.nestedType

@@ -48,6 +48,10 @@ final class PayloadChecker {
                 continue
             }
             if isReportedLoss(reading), inspector.isExemptFromChecks(reading.task, sentAt: known?.sentAt) { continue }
+            // A ledger that takes over a lost one's task creates its callback again, with the new owner's name.
+            if known == nil, history?.isCallback == true, inspector.isExemptFromChecks(reading.task, sentAt: nil) {
+                continue
+            }
             let (got, wanted) = (
                 String(decoding: reading.payload.prefix(200), as: UTF8.self),
                 String(decoding: expected.prefix(200), as: UTF8.self)

@@ -130,7 +130,8 @@ struct SharedKeyChecker {
             guard place.spec.unique?.key == key.name, let task = groundTruth.currentRecord(of: place.visibleID) else {
                 return false
             }
-            return task.isCancelRequested || task.expires != nil || task.run > 1 || task.status.isFinal
+            return task.isCancelRequested || (task.expires ?? place.expires) != nil || task.run > 1
+                || task.status.isFinal
         }
         let wasDisrupted = tenantTasks.contains {
             $0.task.sharedKey == key && ($0.history.abandonedAt != nil || $0.history.run > 1)

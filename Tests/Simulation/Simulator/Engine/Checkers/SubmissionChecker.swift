@@ -35,10 +35,11 @@ struct SubmissionChecker {
                 core.servedLedgers.contains { $0.copy.state[task.id] != nil }
                     || core.copies.contains { $0.state[task.id] != nil }
             }
-            // Tolerate a missing task after a recent view change or data loss. A new view may have removed this replica
-            // between the commit and the response, or the node may have lost its disk.
+            // Tolerate a missing task after a view change or data loss. A new view may have removed this replica between
+            // the commit and the response, which waits for the whole batch. Or the node may have lost its disk.
+            let sentAt = submissions[task.id]?.sentAt ?? world.now
             guard hasTask == false, !isLate, !exemptions.isExemptFromChecks(task.id),
-                world.now - groundTruth.viewSince > .seconds(1), !groundTruth.hasRecentDataLoss(onNodeNamed: name)
+                sentAt - groundTruth.viewSince > .seconds(1), !groundTruth.hasRecentDataLoss(onNodeNamed: name)
             else { continue }
             // A view that removes this replica may have been installed since the last inspection.
             if let violation = inspector.inspectAllNodes() { return violation }

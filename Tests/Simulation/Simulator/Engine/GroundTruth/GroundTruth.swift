@@ -281,6 +281,9 @@ final class GroundTruth: @unchecked Sendable {
     func hasQuorum(withoutNode node: Int) -> Bool {
         guard let view else { return false }
         let name = world.nodes[node].name
+        // A survivor may be casting the votes of exited voters, which makes it the only voter.
+        let runningVoters = view.voters.count { nodeIndex(ofVoter: $0).map { world.nodes[$0].isUp } ?? false }
+        if world.nodes[node].isUp, runningVoters < view.majority { return false }
         // Count only the voters that have installed the newest view. A voter does not necessarily know that view,
         // because a different set of voters may have chosen it.
         let informed = view.voters.count { voter in

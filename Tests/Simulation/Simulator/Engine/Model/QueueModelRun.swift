@@ -18,6 +18,7 @@ final class QueueModelRun {
     private let cluster: APICluster
     private var model = QueueModel()
     private var random: SeededGenerator
+    private var reportedView: UInt64?
     private var log: [String] = []
     /// When the oldest running short visibility timeout began.
     private var timersSince: Instant?
@@ -71,7 +72,14 @@ final class QueueModelRun {
     }
 
     /// After any change of settings, no task of a limited key starts until every node has reported its running tasks.
-    private func awaitKeyReports() { cluster.world.run(for: .milliseconds(30)) }
+    private func awaitKeyReports() {
+        reportedView = newestViewNumber
+        cluster.world.run(for: .milliseconds(30))
+    }
+
+    private var newestViewNumber: UInt64? {
+        cluster.world.nodes.compactMap { $0.inspect { $0.view?.number } ?? nil }.max()
+    }
 
     private func setRedrivePolicy(_ isOn: Bool) throws {
         defer { awaitKeyReports() }
@@ -139,8 +147,11 @@ final class QueueModelRun {
         while true {
             let fields = #""MaxNumberOfMessages": 10, "VisibilityTimeout": \#(seconds), "AttributeNames": ["All"]"#
             let messages = try call("ReceiveMessage", queue, fields).messages
-            guard !messages.isEmpty else { break }
             received += messages
+            guard messages.isEmpty else { continue }
+            // A new cluster changes its settings by itself, when it raises its feature level.
+            guard queue == .limited, reportedView != newestViewNumber else { break }
+            awaitKeyReports()
         }
         let indices = model.receiveAll(from: queue, visibility: timer)
         let expected = indices.map { "\(model.messages[$0].body) x\(model.messages[$0].receiveCount)" }.sorted()

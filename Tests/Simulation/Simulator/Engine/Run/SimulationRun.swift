@@ -347,11 +347,16 @@ package final class SimulationRun: @unchecked Sendable {
         while violation == nil, let last = finalChecker.firstViolation() {
             // A short run may end before the cluster has had time to recover, so extend the run up to the timeout.
             let isAboutPlacement = last.invariant == .zoneLossFatal || last.invariant == .needlessMove
-            let timeout = recoveryTimeout + (isAboutPlacement ? PlacementChecker.longestAvoidance : .zero)
+            var timeout = recoveryTimeout + (isAboutPlacement ? PlacementChecker.longestAvoidance : .zero)
+            // A node whose clock has jumped back may start a delay again when it restarts.
+            if last.invariant == .notDrained, groundTruth.lastClockJump != nil, let healedAt {
+                timeout += healedAt - .zero
+            }
             guard last.invariant.mayResolveWithTime, let healedAt, world.now - healedAt < timeout else {
                 return recordViolation(last)
             }
-            groundTruth.applies(.avoidedNode, if: world.now - healedAt >= recoveryTimeout)
+            groundTruth.applies(
+                isAboutPlacement ? .avoidedNode : .clockJump, if: world.now - healedAt >= recoveryTimeout)
             advanceTime(until: { false }, atMost: .seconds(5))
             recordViolation(checkers.inspector.inspectAllNodes())
         }
