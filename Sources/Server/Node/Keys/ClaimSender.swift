@@ -56,14 +56,14 @@ final class ClaimSender {
 
     private func followSuccessor(of task: TaskRecord, in view: View, on queue: isolated OwnedQueue) async {
         var exists: Bool?
-        // The reservation from which the successor is made may not have been restored yet.
-        let isRestoring = queue.owner.awaitsRestoredParents(at: node.now)
         if let other = task.mergedInto, let claim = task.spec.keyClaim,
-            await confirmRelease(of: claim, by: other, in: view, on: queue)
+            let phase = await confirmRelease(of: claim, by: other, in: view, on: queue)
         {
             switch await node.taskFinder.findTask(TaskID(successorOf: other, run: 1), wait: .zero) {
             case .found, .archived: exists = true
-            case .unknown, .expired: exists = isRestoring ? nil : false
+            // The reservation from which the successor is made may not have been restored yet.
+            case .unknown where phase == .withdrawn && queue.owner.awaitsRestoredParents(at: node.now): break
+            case .unknown, .expired: exists = false
             case .unavailable: break
             }
         }
@@ -73,21 +73,22 @@ final class ClaimSender {
         queue.scheduleTurn()
     }
 
-    /// Returns true once a cancelled task has its successor, if it gets one. Its own release may still be on the way.
+    /// Returns a cancelled task's phase once it has its successor, if it gets one. Its own release may still be on the way.
     private func confirmRelease(of claim: KeyClaim, by id: TaskID, in view: View, on queue: isolated OwnedQueue) async
-        -> Bool
+        -> ClaimantStatus.Phase?
     {
         let reservation = Reservation(task: id, run: 1, mayMerge: true, mayOvertake: false)
         guard let status = await queue.reservations.lookUp([reservation], areNext: false, in: view)[id] else {
-            return false
+            return nil
         }
-        guard status.phase == .withdrawn else { return true }
+        guard status.phase == .withdrawn else { return status.phase }
         let request = ClaimRequest(
             home: view.shards[claim.shard.rawValue], releases: [KeyRelease(claim: claim, status: status)])
         let result = await node.rpc.call(
             .claimKeys, request, at: view.ledger(request.home)?.primary.name ?? node.name,
             within: Limits.claimRequestTimeout)
-        return (node.valueOrLogError(result, at: .request, effect: "the merged task keeps waiting") ?? nil) != nil
+        let decisions = node.valueOrLogError(result, at: .request, effect: "the merged task keeps waiting") ?? nil
+        return decisions == nil ? nil : .withdrawn
     }
 
     func handle(_ query: ClaimantQuery, on queue: isolated OwnedQueue) -> ClaimantReply {
