@@ -145,6 +145,19 @@ import Testing
         #expect(try Set(tasks.map { try cluster.get($0)["status"] }) == ["completed"])
     }
 
+    @Test func taskWaitsWhileTheDiskIsFull() throws {
+        let cluster = try APICluster { ($0.journalSegmentBytes, $0.disk.capacity) = (64 << 10, 1 << 20) }
+        let task = try cluster.post("/api/tasks", #"{\#(Self.nested), "delay": 30, "max_retries": 0}"#)
+        let filler = #"{"task_type": "work", "result_ttl": 1, "payload": "\#(String(repeating: ".", count: 10_000))"}"#
+        try cluster.wait(for: "a full disk") { try cluster.request("POST", "/api/tasks", filler).status == 507 }
+        cluster.world.run(for: .seconds(35))
+        try #require(try cluster.request("POST", "/api/tasks", filler).status == 507)
+        try cluster.wait(for: "the workflow") {
+            try cluster.runReadyTasks()
+            return try cluster.get(task)["status"] == "completed"
+        }
+    }
+
     @Test func workflowThatArrivesAfterItsTaskHasFinishedIsCancelled() throws {
         try StandingPromises(cluster).submitWorkflowOfFinishedTask()
     }

@@ -22,19 +22,12 @@ struct ListChecker {
             return Violation(.falseList, "node \(node) listed a task with its logs", at: world.now)
         }
         guard page.missing.isEmpty, page.next == nil, submissions.lastBulkRetry == nil else { return nil }
-        for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: requestedAt) {
-            let open = SliceMeter.withoutCounting {
-                node.inspect { core in
-                    core.servedLedgers.flatMap { served in served.copy.state.tasks.filter(mustBeListed) }
-                }
-            }
-            guard let missing = open?.first(where: { !listed.contains($0.id) && !isExempt($0.id) }) else { continue }
-            return Violation(
-                .falseList,
-                "\(missing.id) is \(missing.status.name) at node \(node.index), but is missing from the \(listed.count) tasks "
-                    + "listed for customer \(customer)", at: world.now)
-        }
-        return nil
+        let open = groundTruth.currentRecords(ofOwnersUnaffectedSince: requestedAt, where: mustBeListed)
+        guard let missing = open.first(where: { !listed.contains($0.id) && !isExempt($0.id) }) else { return nil }
+        return Violation(
+            .falseList,
+            "\(missing.id) is \(missing.status.name), but is missing from the \(listed.count) tasks listed for customer "
+                + customer, at: world.now)
     }
 
     private func mustBeListed(_ record: TaskRecord) -> Bool {

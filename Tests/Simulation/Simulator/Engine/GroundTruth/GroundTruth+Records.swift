@@ -17,6 +17,14 @@ extension GroundTruth {
         SliceMeter.withoutCounting { currentLedgers.flatMap { $0.state.tasks.filter(isIncluded) } }
     }
 
+    /// Leaves out the records of owners that a fault has affected, because they may have been deposed since the last
+    /// inspection.
+    func currentRecords(ofOwnersUnaffectedSince time: Instant, where isIncluded: (TaskRecord) -> Bool) -> [TaskRecord] {
+        currentRecords { record in
+            isIncluded(record) && ownerNodeIndex(of: record.id).map { !wasAffectedByFault($0, since: time) } == true
+        }
+    }
+
     var leasedRecords: [TaskRecord] {
         currentLedgers.flatMap { copy in copy.state.leased.compactMap { copy.state[$0] } }
     }

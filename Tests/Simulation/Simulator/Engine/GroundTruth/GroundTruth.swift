@@ -124,7 +124,7 @@ final class GroundTruth: @unchecked Sendable {
     }
 
     /// Records that a replaced machine has returned and taken its node name back from `node`. The transfer is invalid
-    /// if `node` is the newer of the two machines and has run without faults since the replacement.
+    /// if `node` is the newer of the two machines, is a member and has run without faults since the replacement.
     ///
     /// - Parameter successor: The machine that takes the name, or nil to use another running machine with the same
     ///   name.
@@ -141,7 +141,7 @@ final class GroundTruth: @unchecked Sendable {
         let isLater = successor > node || machines[successor].lastLoss.map { $0 > since } ?? false
         let wasAbsent =
             machines[node].isOutOfService || machines[node].installedView == nil
-            || wasAffectedByFault(node, since: since)
+            || view?.member(name) == nil || wasAffectedByFault(node, since: since)
             || mayExitOnDiskFault(node, since: since)
         guard isLater || wasAbsent else { return false }
         names[name] = successor
@@ -470,50 +470,4 @@ final class GroundTruth: @unchecked Sendable {
     var wasMemoryCritical = false
     /// Whether a fault has kept Redis from storing results.
     var hadRedisFault = false
-
-    // MARK: Active faults
-
-    func recordFaultStart(onNodes nodes: [Int]) { for node in nodes { machines[node].activeFaults += 1 } }
-
-    func recordFaultEnd(onNodes nodes: [Int]) {
-        for node in nodes {
-            machines[node].activeFaults -= 1
-            machines[node].lastFaultEnd = world.now
-        }
-    }
-
-    /// Whether no fault is active, apart from faults on nodes that are out of service.
-    var hasNoActiveFault: Bool { machines.allSatisfy { $0.activeFaults == 0 || $0.isOutOfService } }
-
-    /// Whether the network, in the absence of faults, loses no packets and is fast enough that no permit or lease
-    /// expires.
-    var isNetworkReliable: Bool {
-        let path = world.settings.network.path
-        return path.loss == 0 && path.jitter < .milliseconds(200)
-    }
-
-    /// Returns whether all nodes have been running in the same view, without faults, since the given time.
-    func isFaultFree(since: Instant) -> Bool {
-        guard isNetworkReliable else { return false }
-        return world.nodes.allSatisfy { node in
-            let machine = machines[node.index]
-            return node.isUp && !node.isPaused && !wasAffectedByFault(node.index, since: since)
-                && machine.installedView?.number == view?.number && machine.installedAt + .seconds(10) < since
-        }
-    }
-
-    /// Returns whether a fault has affected the node or its links at any time from 10 s before `since` until now.
-    func wasAffectedByFault(_ node: Int, since: Instant) -> Bool {
-        let machine = machines[node]
-        return machine.activeFaults > 0 || machine.lastFaultEnd.map { $0 + .seconds(10) > since } ?? false
-    }
-
-    /// Returns whether a disk fault could have made the node's process exit at any time from `since` until now. If
-    /// `since` is nil, only the present is considered.
-    func mayExitOnDiskFault(_ node: Int, since: Instant? = nil) -> Bool {
-        let machine = machines[node]
-        // Allow 40 s, because a paused process sees the disk error only when it resumes.
-        return machine.activeDiskFaults > 0
-            || machine.lastDiskFaultEnd.map { $0 + .seconds(40) > since ?? world.now } ?? false
-    }
 }

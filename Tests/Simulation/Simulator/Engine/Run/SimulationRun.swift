@@ -135,6 +135,8 @@ package final class SimulationRun: @unchecked Sendable {
     }
 
     private func checkClientResponse(_ response: Clients.Response) {
+        // The response may depend on a view that was chosen since the last inspection.
+        recordViolation(groundTruth.recordStoredViews())
         // Inspect the nodes again before checking a "not found" response. Since the last inspection, the task may have
         // been destroyed by a fault or moved to Redis.
         if response.isNotFound { recordViolation(checkers.inspector.inspectAllNodes()) }
