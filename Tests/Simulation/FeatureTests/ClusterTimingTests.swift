@@ -1,5 +1,7 @@
 import ApusMutator
+import ApusNodeCore
 import ApusPrimitives
+import ApusTaskLedger
 import Testing
 
 @testable import ApusSimulator
@@ -49,6 +51,24 @@ import Testing
         cluster.world.nodes[victim].crash(.kill)
         cluster.world.run(for: .milliseconds(500))
         #expect(runs.count { $0.node != victim } == 2)
+    }
+
+    /// The thieves start the tasks that they hold while the owner is silent, and after one of them has replaced it.
+    @Test(arguments: [10, 12, 14]) func aNewOwnerLearnsOfStolenTasksThatStart(shortTasks: Int) throws {
+        try submit(10 * shortTasks, milliseconds: 20, at: 0)
+        try submit(60, milliseconds: 5000, at: 0)
+        while !runs.contains(where: { $0.ended == nil && cluster.world.now - $0.began > .milliseconds(20) }) {
+            cluster.world.run(for: .milliseconds(1))
+        }
+        cluster.world.nodes[0].crash(.powerLoss)
+        for _ in 0..<2 {
+            cluster.world.run(for: .milliseconds(4500))
+            let ledgers = cluster.world.runningNodes.flatMap { $0.inspect(\.servedLedgers) ?? [] }
+            let leases = runs.filter { $0.ended == nil }.map { run in
+                ledgers.lazy.compactMap { $0.copy.state[run.task]?.lease }.first
+            }
+            #expect(leases.map(\.?.isStarted) == Array(repeating: true, count: 2 * cluster.world.settings.slots))
+        }
     }
 
     enum Silence: CaseIterable { case powerLoss, partition, pause }

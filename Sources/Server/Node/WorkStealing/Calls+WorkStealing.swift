@@ -61,8 +61,8 @@ extension Call {
 
     /// Checks whether an executor still has the attempts that were granted to it.
     static var confirmGrants: Call<[AttemptID], HeldAttempts> {
-        .init(.confirmGrants, from: .members, .attempts, .heldAttempts, by: \.slots) { slots, attempts, _ in
-            slots.heldAttempts(among: attempts)
+        .init(.confirmGrants, from: .members, .attempts, .heldAttempts, by: \.slots) { slots, attempts, owner in
+            slots.confirmAttempts(attempts, to: owner)
         }
     }
 

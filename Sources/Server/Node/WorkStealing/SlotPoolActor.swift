@@ -210,8 +210,12 @@ actor SlotPool: NodeActor {
         reportAttemptsAndStealWork()
     }
 
-    func heldAttempts(among attempts: [AttemptID]) -> HeldAttempts {
+    /// Tells an owner which of its attempts are here, and which have started. A new owner asks about all that it has
+    /// inherited, whose starts may have been reported only to its predecessor.
+    func confirmAttempts(_ attempts: [AttemptID], to owner: NodeID) -> HeldAttempts {
         let (held, missing) = holder.confirmHeldAndRejectMissing(attempts)
+        let started = running.map(\.assignment.attempt).filter(held.contains)
+        if !started.isEmpty { node.rpc.notify(.attemptsStarted, started, to: owner) }
         return HeldAttempts(held: held, missing: missing)
     }
 
@@ -223,8 +227,9 @@ actor SlotPool: NodeActor {
 
     private func perform(_ effects: [LeaseEffect]) {
         var mayCrashProcess = false
-        for case .run(let assignment) in effects where !isOwnLedger(assignment.ledger) {
+        for case .run(let assignment) in effects where needsStartReport(assignment) {
             newlyStarted.append(assignment.attempt)
+            guard !isOwnLedger(assignment.ledger) else { continue }
             stolenCount += 1
             if let owner = owner(of: assignment.ledger) { tasksRunByOwner[owner, default: 0] += 1 }
             mayCrashProcess = mayCrashProcess || node.attempts.isolableTypes.contains(assignment.spec.type)
@@ -298,6 +303,11 @@ actor SlotPool: NodeActor {
     func owner(of ledger: LedgerID) -> NodeName? { view?.ledger(ledger)?.primary.name }
     private func isOwnLedger(_ ledger: LedgerID) -> Bool { owner(of: ledger) == node.name }
 
+    /// Returns whether an assignment may have been stolen. Its ledger may have moved to this node since.
+    private func needsStartReport(_ assignment: Assignment) -> Bool {
+        !isOwnLedger(assignment.ledger) || assignment.token.term != view?.ledger(assignment.ledger)?.term
+    }
+
     /// Reports newly started and finished attempts to their owners, and sends steal requests if this node needs work.
     func reportAttemptsAndStealWork() {
         guard !isStopped else { return }
@@ -331,7 +341,7 @@ actor SlotPool: NodeActor {
         }
         newlyStarted.removeAll()
         for name in byOwner.keys.indexSorted() {
-            guard let id = node.links.peers[name], let attempts = byOwner[name] else { continue }
+            guard let id = node.nodeID(named: name), let attempts = byOwner[name] else { continue }
             node.rpc.notify(.attemptsStarted, attempts, to: id)
         }
     }
