@@ -150,9 +150,12 @@ import Testing
         let task = try cluster.post("/api/tasks", #"{\#(Self.nested), "delay": 30, "max_retries": 0}"#)
         let filler = #"{"task_type": "work", "result_ttl": 1, "payload": "\#(String(repeating: ".", count: 10_000))"}"#
         try cluster.wait(for: "a full disk") { try cluster.request("POST", "/api/tasks", filler).status == 507 }
-        cluster.world.run(for: .seconds(35))
+        cluster.world.run(for: .seconds(300))
+        // The attempts have not used up the space that is reserved for outcomes.
+        try cluster.reportOutcome(#require(try cluster.leaseReadyTasks().first).lease, .completed([0x31]))
         try #require(try cluster.request("POST", "/api/tasks", filler).status == 507)
-        try cluster.wait(for: "the workflow") {
+        cluster.world.nodes[0].disk.settings.capacity = .max
+        try cluster.wait(for: "the workflow", upTo: .seconds(60)) {
             try cluster.runReadyTasks()
             return try cluster.get(task)["status"] == "completed"
         }

@@ -17,7 +17,7 @@ import Synchronization
 /// (`TaskSpec.startingTask`), so that the workflow is cancelled when the task finishes.
 public final class NestedWorkflowHandler: TaskHandler {
     public let taskType = TaskSpec.nestedType
-    private static let suspensionWhileUnavailable = AttemptSuspended(Suspension(delay: 1000))
+    private static let maxSecondsBetweenAttempts: UInt32 = 60
     private let api = Mutex<DirectAPI?>(nil)
 
     public init() {}
@@ -50,7 +50,21 @@ public final class NestedWorkflowHandler: TaskHandler {
         }
     }
 
+    /// The cluster is temporarily unable to answer a request, and the next attempt must repeat it.
+    private struct Unavailable: Error {}
+
     public func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
+        do {
+            return try await advanceWorkflow(of: attempt)
+        } catch is Unavailable {
+            // A suspension uses no retry. Its delay grows, because each attempt writes to the journal, and a full disk
+            // has little space left for that.
+            throw AttemptSuspended(
+                Suspension(delay: 1000 * .init(min(attempt.token.attempt, Self.maxSecondsBetweenAttempts))))
+        }
+    }
+
+    private func advanceWorkflow(of attempt: TaskAttempt) async throws -> [UInt8] {
         let digest = Fingerprint.digest(ofBytes: attempt.payload)
         let fresh = Link(
             payloadDigest: "\(digest.high).\(digest.low)", keyRun: attempt.token.run, run: attempt.token.run)
@@ -99,7 +113,7 @@ public final class NestedWorkflowHandler: TaskHandler {
             try await attempt.saveCheckpoint(try link.bytes)
         } catch let error as HandlerError where error.isRetryable {
             // A failure could end the task, although an earlier attempt has submitted the workflow.
-            throw Self.suspensionWhileUnavailable
+            throw Unavailable()
         }
         var headers = ["Idempotency-Key": TaskSpec.nestedWorkflowIdempotencyKey(of: attempt.id, run: link.keyRun)]
         headers["traceparent"] = attempt.spec.labels["traceparent"]
@@ -156,8 +170,7 @@ public final class NestedWorkflowHandler: TaskHandler {
         return response.body
     }
 
-    /// Sends a request to the in-process API. If the cluster is temporarily unavailable, the attempt is suspended for a
-    /// second without using a retry, and the next attempt repeats the request.
+    /// Sends a request to the in-process API, and throws `Unavailable` unless the response decides it.
     private func sendRequest(
         method: String, path: String, body: [UInt8] = [], headers: [String: String] = [:],
         isInSaga: Bool = false
@@ -165,7 +178,7 @@ public final class NestedWorkflowHandler: TaskHandler {
         let api = api.withLock { isInSaga ? $0?.inSaga : $0 }
         guard let response = await api?.sendRequest(method: method, path: path, body: body, headers: headers),
             !Self.isUndecided(status: response.status, body: response.body)
-        else { throw Self.suspensionWhileUnavailable }
+        else { throw Unavailable() }
         return response
     }
 
