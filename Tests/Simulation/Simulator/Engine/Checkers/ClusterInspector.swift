@@ -25,6 +25,8 @@ final class ClusterInspector: @unchecked Sendable {
     private(set) var servedSince: [LedgerID: (term: Term, at: Instant)] = [:]
     /// The time at which each ledger was last seen with a primary.
     private var lastServed: [LedgerID: Instant] = [:]
+    /// Since when each ledger has retained too many outcomes.
+    private var overRetentionSince: [LedgerID: Instant] = [:]
     private var viewNumbers: [Int: UInt64] = [:]
     private(set) var replicaCheckCount = 0
     /// The highest feature level in any view seen so far.
@@ -158,7 +160,11 @@ final class ClusterInspector: @unchecked Sendable {
             return Violation(.unbounded, "at node \(node), \(problem)", at: world.now)
         }
         let limit = world.settings.retention.cachedOutcomes
-        guard world.settings.hasShortRetention, served.evictableCount > limit + Self.archivedSlack
+        let isOverLimit = world.settings.hasShortRetention && served.evictableCount > limit + Self.archivedSlack
+        // Several workflows can release their steps at once, which are then evicted a slice at a time.
+        overRetentionSince[id] = isOverLimit ? overRetentionSince[id] ?? world.now : nil
+        guard let since = overRetentionSince[id], world.now - since > .seconds(10),
+            !groundTruth.wasAffectedByFault(node, since: since)
         else { return nil }
         return Violation(
             .unbounded,
@@ -166,8 +172,7 @@ final class ClusterInspector: @unchecked Sendable {
             at: world.now)
     }
 
-    /// How many more archived outcomes a ledger may hold than its limit allows. A ledger can exceed the limit when a
-    /// workflow ends, because all the workflow's steps become evictable at once.
+    /// How many more archived outcomes a busy ledger may hold than its limit allows.
     private static let archivedSlack = 50
     /// More finished tasks than any run produces without a loop.
     private static let finishedTasksPerRun = 120_000

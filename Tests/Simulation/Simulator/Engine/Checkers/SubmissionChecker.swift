@@ -90,7 +90,8 @@ struct SubmissionChecker {
             core.servedLedgers.reduce(0) { $0 + $1.copy.state.usage.unfinishedCount }
         }
         // A leaving node accepts nothing itself, and passes on the rejection of the peer to which it forwards.
-        guard let open, world.nodes[node].state == .up, open + count < world.settings.maxQueued / 2,
+        // The accepted part of the batch may already have finished.
+        guard let open, world.nodes[node].state == .up, open + batchSize < world.settings.maxQueued / 2,
             !groundTruth.wasAffectedByFault(node, since: world.now),
             !groundTruth.mayExitOnDiskFault(node), world.now - groundTruth.viewSince > .seconds(5)
         else { return nil }
