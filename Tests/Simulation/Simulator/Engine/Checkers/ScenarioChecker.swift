@@ -211,8 +211,8 @@ struct ScenarioChecker {
                 || state.spec.workflow == nil
                     && state.end != nil
         else { return }
-        if outcome.end == .lost, !plan.hasRedis || exemptions.hasRedisLostData(),
-            exemptions.isOnlyInRegistry(parent)
+        if outcome.end == .lost,
+            plan.hasRedis ? exemptions.mayBeLostAfterEviction(parent) : exemptions.isOnlyInRegistry(parent)
         {
             return
         }

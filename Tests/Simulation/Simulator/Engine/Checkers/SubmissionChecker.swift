@@ -71,8 +71,12 @@ struct SubmissionChecker {
                 core.servedLedgers.contains { $0.copy.state[id] != nil } || core.copies.contains { $0.state[id] != nil }
             }
             guard hasTask == false, !groundTruth.wasAffectedByFault(index, since: world.now) else { continue }
-            // A view that removes this replica may have been installed since the last inspection.
+            // Since the last inspection, a view may have removed this replica, or a ledger other than the one in its ID
+            // may have accepted the workflow.
             if let violation = inspector.inspectAllNodes() { return violation }
+            guard inspector.ledger(containing: addition.workflow) == ledger else {
+                return checkAddedStepsAreReplicated(addition)
+            }
             guard world.now - groundTruth.viewSince > .seconds(1) else { return nil }
             if world.redis?.hasResult(of: id) == true || exemptions.isOnlyInRegistry(id) { continue }
             return Violation(

@@ -62,7 +62,8 @@ final class SimulatedOperator: @unchecked Sendable {
         else { return }
         // Assume that the node abandons every ledger of which it has no replica, because the node may not know yet
         // which of its peers are running.
-        groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.hasReplica(on: node.name) }.map(\.id))
+        let disk = view.member(node.name)?.replica
+        groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.replicas.contains { $0 == disk } }.map(\.id))
         giveUp(at: node)
     }
 
