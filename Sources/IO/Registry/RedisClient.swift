@@ -93,6 +93,9 @@ final class RedisClient {
         RedisClient(on: loop, url: url, cluster: cluster, settings: settings, seed: random.next(), shard: address)
     }
 
+    /// Tells the observer that an open connection to another shard is lost. Does nothing once this client has stopped.
+    func reportLostShard() { observer(.shardDisconnected) }
+
     private var candidate: Address { topology.serverToTry(afterFailures: failures) }
 
     func start(_ observer: @escaping (RegistryEvent) -> Void) {

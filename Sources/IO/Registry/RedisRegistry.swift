@@ -73,10 +73,7 @@ public final class RedisRegistry: Registry {
     public var isConnected: Bool { client.isConnected }
     public var warning: String? { client.warning ?? state.value.shards.warning }
 
-    public func start(_ observer: @escaping (RegistryEvent) -> Void) {
-        state.value.shards.onDisconnect = { observer(.shardDisconnected) }
-        client.start(observer)
-    }
+    public func start(_ observer: @escaping (RegistryEvent) -> Void) { client.start(observer) }
 
     public func stop() {
         client.stop()

@@ -14,9 +14,6 @@ final class RedisShardRouter {
         var waiting: [(RegistryError?) -> Void]? = []
     }
 
-    /// Called when an open connection to a shard is lost.
-    var onDisconnect: () -> Void = {}
-
     private let main: RedisClient
     private var shards: [Address: Shard] = [:]  // Bound: `Limits.registryShards`.
     private var slots: [UInt16: Address] = [:]  // Bound: one entry per hash slot.
@@ -27,7 +24,6 @@ final class RedisShardRouter {
     var warning: String? { shards.values.compactMap(\.client.warning).min() }
 
     func stop() {
-        onDisconnect = {}
         for address in shards.keys { removeShard(at: address, after: .stopped) }
     }
 
@@ -82,7 +78,7 @@ final class RedisShardRouter {
         guard let shard = shards.removeValue(forKey: address) else { return }
         slots = slots.filter { $0.value != address }
         shard.client.stop()
-        guard let waiting = shard.waiting else { return onDisconnect() }
+        guard let waiting = shard.waiting else { return main.reportLostShard() }
         for resume in waiting { resume(error) }
     }
 }
