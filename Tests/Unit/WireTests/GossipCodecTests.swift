@@ -31,10 +31,13 @@ import Testing
             viewNumber: 300, body: body, rumors: rumors)
     }
 
-    static let bodies: [GossipMessage.Body] = [
-        .ping(sequence: 0xA1B2_C3D4, target: b), .pingRequest(sequence: 5, target: b, address: address),
-        .ack(sequence: 6, of: b), .nack(sequence: 7), .join, .welcome, .gossip,
-    ]
+    /// Not stored, because the leak checker does not recognize the tagged pointers of an enum.
+    static var bodies: [GossipMessage.Body] {
+        [
+            .ping(sequence: 0xA1B2_C3D4, target: b), .pingRequest(sequence: 5, target: b, address: address),
+            .ack(sequence: 6, of: b), .nack(sequence: 7), .join, .welcome, .gossip,
+        ]
+    }
 
     static let rumors: [Rumor] = [
         .alive(b, Incarnation(1), profile), .suspect(b, Incarnation(200), by: name("c"), hasProof: false),
