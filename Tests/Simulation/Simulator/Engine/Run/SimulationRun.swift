@@ -25,32 +25,32 @@ package final class SimulationRun: @unchecked Sendable {
     /// The event budget per virtual second. Exceeding the budget indicates a livelock.
     static let maxEventsPerSecond: UInt64 = 400_000
 
-    private let plan: SimulationPlan
-    private let world: World
-    private let groundTruth: GroundTruth
-    private let eventLog: EventLog
-    private let submissions = Submissions()
-    private let checkers: RunCheckers
-    private let clusterOperator: SimulatedOperator
-    private let injector: FaultInjector
-    private var clients: Clients?
-    private var workers: SimulatedWorkers?
-    private var sqsClients: SQSClients?
-    private var scenarioClients: ScenarioClients?
-    private var tenantClients: TenantClients?
+    let plan: SimulationPlan
+    let world: World
+    let groundTruth: GroundTruth
+    let eventLog: EventLog
+    let submissions = Submissions()
+    let checkers: RunCheckers
+    let clusterOperator: SimulatedOperator
+    let injector: FaultInjector
+    var clients: Clients?
+    var workers: SimulatedWorkers?
+    var sqsClients: SQSClients?
+    var scenarioClients: ScenarioClients?
+    var tenantClients: TenantClients?
     /// The backup with the most unfinished tasks of `TenantClients`.
-    private var busiestBackup: ExportChecker?
-    private var checkedScenarioTasks = 0
-    private var hasPassedDrill = false
-    private var agingRounds = 0
-    private var violation: Violation?
-    private var faultsAt: Instant?
-    private var healedAt: Instant?
-    private var healthyAt: Instant?
+    var busiestBackup: ExportChecker?
+    private(set) var checkedScenarioTasks = 0
+    private(set) var hasPassedDrill = false
+    private(set) var agingRounds = 0
+    var violation: Violation?
+    private(set) var faultsAt: Instant?
+    private(set) var healedAt: Instant?
+    private(set) var healthyAt: Instant?
     /// Whether all nodes had one complete view at the last poll.
     private var hasCompleteView = false
-    private var gaps = AcceptanceGaps()
-    private var archiveChecker: TaskArchiveChecker?
+    var gaps = AcceptanceGaps()
+    private(set) var archiveChecker: TaskArchiveChecker?
     /// The factor by which the number of tasks visited in one slice may exceed `tasksPerSlice`. One slice can
     /// run several jobs, and each job may visit `tasksPerSlice` tasks.
     private static let sliceFactor = 8
@@ -101,128 +101,6 @@ package final class SimulationRun: @unchecked Sendable {
         addViolation(to: &report)
         return report
     }
-
-    // MARK: Observers
-
-    private func connectObservers() {
-        let clients = Clients(
-            plan, groundTruth: groundTruth, submissions: submissions, eventLog: eventLog,
-            report: { [self] in checkClientResponse($0) })
-        self.clients = clients
-        scenarioClients = ScenarioClients(clients)
-        if plan.hasTenants { tenantClients = TenantClients(clients) { [self] in recordViolation($0) } }
-        sqsClients = SQSClients(plan, world: world, checker: checkers.messages, eventLog: eventLog)
-        workers = SimulatedWorkers(plan, world: world, prefetchChecker: checkers.prefetch, eventLog: eventLog)
-        submissions.pauses.observer = { [self] in checkers.queues.recordConfirmedPause(ofQueue: $0) }
-        injector.beforeCrash = { [self] in recordViolation(checkers.inspector.inspectAllNodes()) }
-        injector.beforeConnectivityChange = { [checkers] in checkers.connectivity.sampleConnectivity() }
-        world.beforeProcessStops = { [checkers] in checkers.connectivity.sampleConnectivity() }
-        checkers.responses.exemptions.hasRedisLostData = { [injector] in
-            [.redisFlush, .redisFlushWithNewNode, .redisEmpty, .redisEvicting].contains {
-                injector.injectedCounts[$0] != nil
-            }
-        }
-        world.observations.observer = { [self] index in handleRunStartOrEnd(runIndex: index) }
-        world.observations.additionObserver = { [self] addition in
-            runAfterCurrentEvent { [self] in checkClientResponse(.added(addition)) }
-        }
-    }
-
-    private func recordViolation(_ newViolation: Violation?) {
-        guard violation == nil, let newViolation else { return }
-        violation = newViolation
-        eventLog.record(newViolation.at, "VIOLATION \(newViolation.invariant.rawValue): \(newViolation.detail)")
-    }
-
-    private func checkClientResponse(_ response: Clients.Response) {
-        // The response may depend on a view that was chosen since the last inspection.
-        recordViolation(groundTruth.recordStoredViews())
-        // Inspect the nodes again before checking a "not found" response. Since the last inspection, the task may have
-        // been destroyed by a fault or moved to Redis.
-        if response.isNotFound { recordViolation(checkers.inspector.inspectAllNodes()) }
-        recordViolation(checkers.responses.checkResponse(response))
-        if case .backup(let backup) = response, backup.tenantTaskCount > busiestBackup?.tenantTaskCount ?? 0 {
-            busiestBackup = backup
-        }
-        guard case .accepted(let tasks, let node) = response else { return }
-        gaps.recordAcceptance(at: world.now)
-        injector.injectFault(
-            waitingFor: .accepted, onNode: tasks.first.flatMap { groundTruth.nodeIndex(named: $0.owner) } ?? node)
-    }
-
-    /// Handles the start or end of a handler run. Called from inside a node's process, so inspections and faults are
-    /// deferred until the current event ends.
-    private func handleRunStartOrEnd(runIndex index: Int) {
-        let run = world.observations.runs[index]
-        guard run.end == nil else {
-            let end = run.end
-            eventLog.record(
-                world.now, "node \(run.node) ends \(run.task) \(run.token): \(end.map { "\($0)" } ?? "")")
-            return runAfterCurrentEvent { [self] in
-                recordViolation(checkers.runs.checkOwnerKnowsStart(of: run))
-                injector.injectFault(waitingFor: .ended, onNode: run.node)
-            }
-        }
-        eventLog.record(world.now, "node \(run.node) starts \(run.task) \(run.token)")
-        checkers.runs.recordAndCheckStart(ofRunAt: index)
-        if let tenantClients {
-            runAfterCurrentEvent { [self] in
-                recordViolation(checkers.tenants.checkStart(ofRunAt: index, requests: tenantClients.requests))
-            }
-        }
-        // Skip the permit and limit checks for an external worker, because the task's owner enforced both when it
-        // granted the lease.
-        guard run.worker == nil else {
-            return runAfterCurrentEvent { [self] in
-                recordViolation(checkers.workerOrder.checkNoOlderTaskWasSkipped(forRunAt: index))
-                recordViolation(checkers.queues.checkQueueIsNotPaused(forWorkerRunAt: index))
-                trackStartedTask(run)
-            }
-        }
-        runAfterCurrentEvent { [self] in
-            recordViolation(checkers.runs.checkNodeHadPermit(forRunAt: index))
-            recordViolation(checkers.runs.checkEarlierPrimaryIsFenced(forRunAt: index))
-            recordViolation(checkers.runs.checkQueueIsNotPaused(forRunAt: index))
-            recordViolation(checkers.runs.checkTypeConcurrencyLimit(forRunAt: index))
-            recordViolation(checkers.queues.checkPauseAndLimits(forRunAt: index))
-            injector.injectFault(waitingFor: .began, onNode: run.node)
-            trackStartedTask(run)
-            if checkers.runs.shouldCheckPriority() {
-                recordViolation(checkers.runs.checkPriorityOrder(forRunAt: index))
-            }
-        }
-    }
-
-    private func runAfterCurrentEvent(_ action: @escaping @Sendable () -> Void) { world.schedule(after: .zero, action) }
-
-    /// Matches a started task with its submission, using the ledger record if no client has received the task's ID. For
-    /// a poison task, also schedules the crash of the node that runs it.
-    private func trackStartedTask(_ run: Observations.HandlerRun) {
-        if submissions[run.task] == nil, let (record, _, _) = checkers.inspector.findTaskRecord(of: run.task) {
-            recordViolation(
-                submissions.checkTaskMatchesSubmission(run.task, spec: record.spec, at: world.now) {
-                    [checkers, submissions] other in
-                    checkers.inspector.isIdempotencyKeyExempt(
-                        of: other, sentAt: submissions[other]?.sentAt ?? submissions.schedules.firstSeenTime(of: other))
-                })
-            if let firing = record.spec.firing { checkers.runs.checkScheduleOverlap(of: run, firing: firing) }
-        }
-        guard submissions[run.task]?.task.style == .poison else { return }
-        let crashCount = world.observations.runs(of: run.task).count { $0.end == .interrupted }
-        // Allow a poison task two crashes more than the limit. The cluster does not count a crash against the task if
-        // the crash happens before the task's start is recorded.
-        if crashCount > Int(Limits.poisonInterruptions) + 2 {
-            recordViolation(Violation(.endlessPoison, "\(run.task) has crashed \(crashCount) nodes", at: world.now))
-        }
-        world.schedule(after: injector.processes.poisonTaskCrashDelay(of: run.task)) { [self] in
-            if world.observations.runs.contains(where: { $0.task == run.task && $0.token == run.token && $0.end == nil }
-            ) {
-                injector.processes.crashNodeRunningPoisonTask(run.node)
-            }
-        }
-    }
-
-    // MARK: Phases
 
     private func formCluster() {
         for node in world.nodes {
@@ -341,9 +219,7 @@ package final class SimulationRun: @unchecked Sendable {
             advanceTime(until: { false }, atMost: .seconds(30))
             if checkers.runs.runCount == before { break }
         }
-        // A new view may not have reached the last member yet.
-        advanceTime(until: { finalChecker.viewDisagreement == nil }, atMost: .seconds(2))
-        recordViolation(checkers.inspector.inspectAllNodes())
+        inspectSettledCluster()
         // Large results are re-replicated one at a time, and each takes several round trips.
         let recoveryTimeout = Self.recoveryTimeout * (groundTruth.isNetworkReliable ? 1 : 3)
         while violation == nil, let last = finalChecker.firstViolation() {
@@ -360,8 +236,14 @@ package final class SimulationRun: @unchecked Sendable {
             groundTruth.applies(
                 isAboutPlacement ? .avoidedNode : .clockJump, if: world.now - healedAt >= recoveryTimeout)
             advanceTime(until: { false }, atMost: .seconds(5))
-            recordViolation(checkers.inspector.inspectAllNodes())
+            inspectSettledCluster()
         }
+    }
+
+    /// Inspects the nodes once no view or ledger entry is still on its way to one of them.
+    private func inspectSettledCluster() {
+        advanceTime(until: { finalChecker.viewDisagreement == nil }, atMost: .seconds(2))
+        recordViolation(checkers.inspector.inspectAllNodes())
     }
 
     private func makeDrillCluster(label: String) -> DrillCluster? {
@@ -469,7 +351,7 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
-    private var finalChecker: FinalChecker {
+    var finalChecker: FinalChecker {
         guard let clients else { preconditionFailure("connectObservers() must run before the final checks") }
         return FinalChecker(
             world: world, groundTruth: groundTruth, inspector: checkers.inspector, memory: checkers.memory,
@@ -505,87 +387,5 @@ package final class SimulationRun: @unchecked Sendable {
             action()
             if violation == nil { repeatEvery(interval, action) }
         }
-    }
-
-    // MARK: Report
-
-    /// Returns the report for a violated `invariant()`. Reads no node state, because the violation interrupted an event.
-    func makeReport(failedAssertion message: String) -> SimulationReport {
-        var report = SimulationReport(seed: plan.seed)
-        report.seconds = Double(world.now.nanoseconds) / 1e9
-        report.failure = SimulationReport.Failure(
-            property: Invariant.assertionFailed.rawValue, meaning: Invariant.assertionFailed.meaning, detail: message,
-            seconds: report.seconds)
-        report.plan = plan.description
-        report.lastEvents = eventLog.lines
-        return report
-    }
-
-    private func addViolation(to report: inout SimulationReport) {
-        guard let violation else { return }
-        report.failure = SimulationReport.Failure(
-            property: violation.invariant.rawValue, meaning: violation.invariant.meaning, detail: violation.detail,
-            seconds: Double(violation.at.nanoseconds) / 1e9)
-        report.plan = plan.description
-        report.lastEvents = eventLog.lines
-    }
-
-    private func makeReport() -> SimulationReport {
-        var report = SimulationReport(seed: plan.seed)
-        addViolation(to: &report)
-        report.traceHash = world.traceHash
-        report.seconds = Double(world.now.nanoseconds) / 1e9
-        report.events = world.eventCount
-        report.nodes = world.nodes.count
-        for (kind, count) in injector.injectedCounts { report.faults[kind.rawValue] = count }
-        for (kind, count) in injector.weakenedCounts { report.spared[kind.rawValue] = count }
-        for (cause, count) in checkers.runs.duplicates { report.duplicates[cause.rawValue] = count }
-        report.secondsToFaults = faultsAt.map { Double($0.nanoseconds) / 1e9 }
-        if let healedAt, let healthyAt { report.secondsToHealth = Double((healthyAt - healedAt).nanoseconds) / 1e9 }
-        report.worstGap = gaps.longestSeconds
-        guard let counters = clients?.counters else { return report }
-        if violation == nil, finalChecker.isClusterDestroyed {
-            report.inconclusiveReason = "the faults destroyed the whole cluster"
-        }
-        groundTruth.applies(.dataLoss, if: plan.allowsDataLoss || !groundTruth.exemptLedgers.isEmpty)
-        for cause in checkers.runs.duplicates.keys {
-            groundTruth.applies(cause == .unreliableNetwork ? .workerRepeat : .repeatAfterFault)
-        }
-        report.exemptions = groundTruth.appliedExemptions.map(\.rawValue).sorted()
-        report.counts = [
-            "tasks": counters.accepted, "submissions rejected": counters.rejected, "unconfirmed": counters.unconfirmed,
-            "without response": counters.withoutResponse, "lookups": counters.lookups,
-            "lookups unavailable": counters.unavailable,
-            "views": groundTruth.viewCount, "aging rounds": agingRounds,
-            "failovers": groundTruth.failoverCount,
-            "node starts": world.nodes.reduce(0) { $0 + $1.startCount },
-            "settings changes": counters.settings, "settings changes applied": counters.settingsDone,
-            "schedule changes": counters.schedules, "schedule changes applied": counters.schedulesDone,
-            "callbacks": world.observations.callbacks.count, "firings": submissions.schedules.firings,
-            "subscription changes": counters.subscriptions, "messages": counters.messages,
-            "message tasks": submissions.topics.taskCount,
-            "workflow additions": world.observations.additions.count + submissions.workflows.additions.count,
-            "earlier-state queries": counters.earlierStateQueries,
-            "task lists": counters.completeLists, "archive records": archiveChecker?.lines.count ?? 0,
-            "backups": counters.backups,
-            "completions in history": archiveChecker?.completed ?? 0,
-            "worker outcomes": workers?.finished ?? 0, "large results": world.largeResultCount,
-            "scenario tasks checked": checkedScenarioTasks,
-            "unique-key requests": scenarioClients?.sent.requests.values.count { $0.acceptedAt != nil } ?? 0,
-            "external completions": scenarioClients?.sent.completions.count { $0.isRecorded == true } ?? 0,
-            "attempts suspended": world.observations.runs.count { $0.end == .suspended },
-            "workflows retried": scenarioClients?.sent.workflows.values.reduce(0) { $0 + $1.retriesConfirmed } ?? 0,
-            "runs with critical memory": groundTruth.wasMemoryCritical ? 1 : 0,
-            "ledgers destroyed": groundTruth.exemptLedgers.count,
-            "forced recoveries": clusterOperator.recoveryCount,
-            "recoveries with --give-up": clusterOperator.giveUpCount,
-        ]
-        for start in checkers.tenants.keys.starts where start.key != nil {
-            guard let source = tenantClients?.requests[start.numbers[0]].source else { continue }
-            report.counts["keyed starts (\(source.rawValue))", default: 0] += 1
-        }
-        if hasPassedDrill { report.counts["\(plan.options.drill.rawValue) drills"] = 1 }
-        report.counts.merge(checkers.counts, uniquingKeysWith: +)
-        return report
     }
 }
