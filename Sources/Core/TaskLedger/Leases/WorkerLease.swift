@@ -336,11 +336,10 @@ struct WorkerLeaseTracker: Sendable {
         return tracked
     }
 
-    /// Extends every lease to its full duration from `now`. Used after a period in which workers could not renew their
-    /// leases.
-    mutating func renewAll(at now: Instant) {
+    /// Extends every lease by `time`, but to no more than its full duration from `now`.
+    mutating func extendAll(by time: Duration, at now: Instant) {
         for (id, tracked) in trackedLeases where !tracked.isFixed {
-            trackedLeases[id]?.expiresAt = now + tracked.duration
+            trackedLeases[id]?.expiresAt = min(tracked.expiresAt + time, now + tracked.duration)
         }
     }
 

@@ -26,6 +26,8 @@ actor PermitManager: NodeActor {
     private var fencingDelays: FencingDelays
     private var view: View?
     private var wasValid = false
+    /// When the last permit that became valid was requested, as measured by `clock`.
+    private var confirmedAt: Instant
     private var renewalTimer: (any ScheduledAction)?
     /// Fires when the permit expires, as measured by `clock`.
     private let expiryAlarm: Alarm<Instant>
@@ -36,12 +38,14 @@ actor PermitManager: NodeActor {
 
     init(_ node: NodeContext, storedView view: View?) {
         self.node = node
+        confirmedAt = node.scheduler.boottime
         expiryAlarm = Alarm(on: node.scheduler)
         fencingDelays = FencingDelays(known: view, at: node.now)
     }
 
     private var clock: Instant { node.scheduler.boottime }
     var isValid: Bool { permit.isValid(at: clock) }
+    var timeSinceConfirmation: Duration { clock - confirmedAt }
 
     func start() { requestPermit() }
 
@@ -113,7 +117,10 @@ actor PermitManager: NodeActor {
         gate.open(until: isDraining ? nil : end)
         node.permitWindow.open(until: end)
         let isValid = isValid
-        if let end, isValid { expiryAlarm.set(for: end, after: end - clock) { [self] in updatePermitValidity() } }
+        if let end, isValid {
+            confirmedAt = end - Limits.permitLifetime
+            expiryAlarm.set(for: end, after: end - clock) { [self] in updatePermitValidity() }
+        }
         guard isValid != wasValid else { return }
         wasValid = isValid
         if !isValid, end != nil {

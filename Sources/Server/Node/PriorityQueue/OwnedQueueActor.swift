@@ -23,6 +23,8 @@ actor OwnedQueue: NodeActor {
     /// Whether gossip reports the drain, which starts the handover of the ledgers.
     private(set) var isDrainAnnounced = false
     private(set) var isStopped = false
+    /// When `owner` was last paused.
+    private var pausedAt: Instant
 
     var isDecisionDue = false
     var isDispatchDue = false
@@ -108,6 +110,7 @@ actor OwnedQueue: NodeActor {
         settings.queues = node.configuration.servedQueues
         owner = TaskOwner(me: node.identity, settings: settings, seed: seed)
         owner.isPaused = true
+        pausedAt = node.now
     }
 
     func start() {
@@ -210,10 +213,14 @@ actor OwnedQueue: NodeActor {
 
     func pauseOrResumeTaskStarts() {
         let wasPaused = owner.isPaused
-        defer { if wasPaused, !owner.isPaused { owner.renewAllWorkerLeases(at: node.now) } }
         owner.isPaused =
             isDraining || disk.isStalled || !node.views.onLoop { $0.isConfirmed }
             || !node.permitManager.onLoop { $0.isValid }
+        guard owner.isPaused != wasPaused else { return }
+        // An outage begins before the pause, by up to a permit's lifetime or the time for which the process was frozen.
+        let outage = wasPaused ? node.now - pausedAt : node.permitManager.onLoop { $0.timeSinceConfirmation }
+        owner.extendWorkerLeases(by: outage, at: node.now)
+        if !wasPaused { pausedAt = node.now }
     }
 
     /// Lets tasks start earlier after a failover. A new owner normally waits until the replaced node can no longer

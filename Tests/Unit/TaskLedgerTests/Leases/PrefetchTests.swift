@@ -121,7 +121,7 @@ import Testing
         harness.install(view: 2, term: 2, copy: harness.stepDown())
         harness.finishRecoveryScan()
         advance(by: .seconds(10))
-        harness.owner.renewAllWorkerLeases(at: harness.now)
+        harness.owner.extendWorkerLeases(by: .seconds(10), at: harness.now)
         advance(by: .seconds(20))
         advance(by: .seconds(10))
         #expect(ids.map(harness.status) == [.failed, .pending])

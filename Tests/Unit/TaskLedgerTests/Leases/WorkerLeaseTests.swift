@@ -322,7 +322,7 @@ import Testing
         #expect(harness.status(lease.attempt.id) == .processing)
         #expect(harness.owner.nextTimerDeadline.map { $0 > harness.now } == true)
         harness.owner.isPaused = false
-        harness.owner.renewAllWorkerLeases(at: harness.now)
+        harness.owner.extendWorkerLeases(by: .seconds(60), at: harness.now)
         harness.now = harness.now + .seconds(29)
         harness.fireDueTimers()
         #expect(harness.status(lease.attempt.id) == .processing)

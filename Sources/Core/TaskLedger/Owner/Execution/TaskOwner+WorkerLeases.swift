@@ -357,8 +357,11 @@ extension TaskOwner {
         }
     }
 
-    /// Restarts all worker leases after this node was unreachable, because the workers could not renew them.
-    public mutating func renewAllWorkerLeases(at now: Instant) { leases.workers.renewAll(at: now) }
+    /// Gives the workers back a period in which they may have been unable to reach this node. Restarting the leases
+    /// instead would let frequent short outages keep the lease of a dead worker forever.
+    public mutating func extendWorkerLeases(by outage: Duration, at now: Instant) {
+        leases.workers.extendAll(by: outage, at: now)
+    }
 
     /// Removes and returns the workers that must be notified of a changed lease, grouped by contact node.
     public mutating func takeWorkersToNotify() -> [(contactNode: NodeName, workers: [NodeName])] {
