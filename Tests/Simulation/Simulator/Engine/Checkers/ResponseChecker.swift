@@ -219,16 +219,20 @@ final class ResponseChecker: @unchecked Sendable {
         {
             return violation
         }
+        // A primary that only appeared to exit responds from its own state until its permit expires.
+        var mayBeOutdated: Bool {
+            snapshot.owner.map { groundTruth.view?.member($0) == nil } == true && groundTruth.mayHaveFalseExitProof
+        }
         if !exemptions.isExemptFromChecks(id),
             let violation = submissions.checkReportedState(
                 id, run: snapshot.run, isCommitted: confirmsChange || snapshot.status.isFinal,
-                priority: snapshot.spec.priority, requestedAt: requestedAt, at: world.now)
+                priority: snapshot.spec.priority, requestedAt: requestedAt, at: world.now), !mayBeOutdated
         {
             return violation
         }
         guard let outcome = ReportedOutcome(snapshot) else {
             guard let (reported, at) = submissions[id]?.reportedOutcomes[snapshot.run], at < requestedAt,
-                !exemptions.isExemptFromChecks(id)
+                !exemptions.isExemptFromChecks(id), !mayBeOutdated
             else { return nil }
             return Violation(
                 .twoOutcomes,

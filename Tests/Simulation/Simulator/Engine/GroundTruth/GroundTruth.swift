@@ -118,7 +118,10 @@ final class GroundTruth: @unchecked Sendable {
 
     /// Records that another machine takes over this node's name.
     func recordReplacement(ofNode node: Int) {
+        // The replaced machine keeps its disk, and with it any damage.
+        let damagedLedgers = machines[node].damagedLedgers
         recordStoreLoss(onNode: node, includingVoterState: true)
+        machines[node].damagedLedgers = damagedLedgers
         machines[node].isOutOfService = true
         machines[node].replacedAt = world.now
     }
