@@ -121,7 +121,12 @@ extension TaskOwner {
             let isRetained = ledgers[index].primary.state.tasks.withRecord(oldest) {
                 $0.isStoredValue || ledgers[index].mustRetain($0) || keepsFailures && $0.stepCount > 0
             }
-            if isRetained == true || uncommittedOutcomes.contains(oldest) {
+            let workflow = ledgers[index].primary.state.tasks.withRecord(oldest) { $0.spec.workflow?.workflow } ?? nil
+            // A retry needs the workflow's steps, and the compensations that show which of them were undone.
+            let isNeededForRetry = workflow.map { $0 != oldest && ledgers[index].isRetainedForRetry(workflow: $0) }
+            if isRetained == true || isNeededForRetry == true || uncommittedOutcomes.contains(oldest)
+                || !evictWorkflow(workflow, beforeTask: oldest, inLedgerAt: index)
+            {
                 ledgers[index].retention.skipUnwrittenOutcome(oldest)
             } else {
                 ledgers[index].retention.dropUnwrittenOutcome(oldest)

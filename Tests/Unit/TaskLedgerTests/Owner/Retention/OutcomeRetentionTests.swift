@@ -98,15 +98,31 @@ import Testing
         #expect(harness.owner.fileUsage.count == 1 && harness.owner.firstInvariantViolation() == nil)
     }
 
-    /// The registry stores no outcomes here, and the unwritten outcomes exceed the byte limit.
-    @Test func unwrittenWorkflowStepsDoNotBlockEvictionOfOtherOutcomes() throws {
-        let (harness, _) = try Self.makeHarness(isArchived: false)
+    /// Makes the registry fail until the unwritten outcomes exceed the byte limit.
+    private static func exceedLimitOfUnwrittenOutcomes(_ harness: WorkflowTests.Harness) throws {
         harness.node.owner.isRegistryFailing = true
         var spec = TaskOwnerTests.makeSpec()
         spec.payload = Array(repeating: 0x31, count: Limits.payloadBytes)
         let count = Limits.outcomeBytes / Limits.payloadBytes + 10
-        for _ in 0..<count { Self.cancelAndCommit(try #require(try harness.node.submit(spec).first), harness) }
+        for _ in 0..<count { cancelAndCommit(try #require(try harness.node.submit(spec).first), harness) }
         for _ in 0..<count { _ = harness.node.isDrained() }
+    }
+
+    /// A failed workflow needs its steps and compensations for a retry, and any workflow needs them to list them.
+    @Test(arguments: [false, true]) func storedWorkflowDoesNotOutlastItsUnwrittenSteps(isFailing: Bool) throws {
+        let (harness, last) = try Self.makeHarness(isArchived: false)
+        if isFailing { try harness.fail(last) } else { try harness.complete(last) }
+        _ = harness.runUntilIdle()
+        harness.node.markOutcomeStored(harness.root)
+        try Self.exceedLimitOfUnwrittenOutcomes(harness)
+        #expect(harness.status == (isFailing ? .failed : nil))
+        #expect(harness.status("a") == (isFailing ? .completed : nil))
+        #expect(harness.node.owner.firstInvariantViolation() == nil)
+    }
+
+    @Test func unwrittenWorkflowStepsDoNotBlockEvictionOfOtherOutcomes() throws {
+        let (harness, _) = try Self.makeHarness(isArchived: false)
+        try Self.exceedLimitOfUnwrittenOutcomes(harness)
         #expect(
             harness.node.owner.inspector.outcomeSummary.cost <= Limits.outcomeBytes
                 && harness.node.owner.inspector.outcomeSummary.evictedEarly >= 10)
