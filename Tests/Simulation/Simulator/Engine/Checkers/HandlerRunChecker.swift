@@ -335,6 +335,8 @@ final class HandlerRunChecker: @unchecked Sendable {
             guard let (ledger, term) = (found ?? nil).map({ ($0.copy.id, $0.term) }), term < run.token.term else {
                 continue
             }
+            // The current primary of another ledger has adopted a second copy of the task after a forced recovery.
+            if groundTruth.hasOperatorForcedView, groundTruth.view?.ledger(ledger)?.term == term { continue }
             // An operator's forced view cannot fence nodes that keep running with their own quorum.
             if groundTruth.exemptLedgers[ledger] != nil,
                 run.token.term.rawValue - term.rawValue >= Limits.minimumForcedLead

@@ -68,7 +68,7 @@ final class GroundTruth: @unchecked Sendable {
     /// The views that nodes have written to their disks since the last inspection, which would miss a short-lived view.
     private var storedViews: [(view: View, node: Int)] = []
     /// Whether an operator has asked for a forced view.
-    private var hasOperatorForcedView = false
+    private(set) var hasOperatorForcedView = false
     private var names: [NodeName: Int] = [:]
     private(set) var appliedExemptions: Set<Exemption> = []
 
