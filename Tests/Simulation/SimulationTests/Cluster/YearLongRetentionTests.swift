@@ -162,7 +162,9 @@ import Testing
         // Under load, nodes hold one month of age-limited state, distributed randomly among them.
         for (table, size) in workload.sizes.sorted(by: { $0.key < $1.key }) {
             let before = peak[table] ?? 0
-            #expect(size <= max(before * 3 / 2, before + 3), "\(table): \(before) after weeks")
+            // A node may own the ledger of a departed node now, although none did in the first weeks.
+            let bound = table == "outcomes" ? before * 2 : max(before * 3 / 2, before + 3)
+            #expect(size <= bound, "\(table): \(before) after weeks")
         }
         workload.idleUntilStateExpires(after: 364)
         for (table, size) in workload.sizes.sorted(by: { $0.key < $1.key }) {
