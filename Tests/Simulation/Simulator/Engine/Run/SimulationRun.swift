@@ -22,6 +22,8 @@ package final class SimulationRun: @unchecked Sendable {
     static let inspectionInterval = Duration.milliseconds(200)
     /// The time after healing within which the cluster must recover by itself.
     static let recoveryTimeout = Duration.seconds(180)
+    /// How long a cluster that is short of replicas waits before it declares a damaged payload lost.
+    private static let payloadRecoveryPeriod = Duration.seconds(600)
     /// The event budget per virtual second. Exceeding the budget indicates a livelock.
     static let maxEventsPerSecond: UInt64 = 400_000
 
@@ -230,14 +232,23 @@ package final class SimulationRun: @unchecked Sendable {
             if last.invariant == .notDrained, groundTruth.lastClockJump != nil, let healedAt {
                 timeout += healedAt - .zero
             }
+            let awaitsPayload = last.invariant == .notDrained && mayAwaitLostPayload
+            if awaitsPayload { timeout += Self.payloadRecoveryPeriod }
             guard last.invariant.mayResolveWithTime, let healedAt, world.now - healedAt < timeout else {
                 return recordViolation(last)
             }
             groundTruth.applies(
-                isAboutPlacement ? .avoidedNode : .clockJump, if: world.now - healedAt >= recoveryTimeout)
+                isAboutPlacement ? .avoidedNode : awaitsPayload ? .dataLoss : .clockJump,
+                if: world.now - healedAt >= recoveryTimeout)
             advanceTime(until: { false }, atMost: .seconds(5))
             inspectSettledCluster()
         }
+    }
+
+    /// Whether a task with a damaged payload may be waiting for a replica that will never return.
+    private var mayAwaitLostPayload: Bool {
+        injector.injectedCounts[.payloadRot] != nil
+            && groundTruth.view.map { $0.members.count < $0.settings.copies } == true
     }
 
     /// Inspects the nodes once no view or ledger entry is still on its way to one of them.
