@@ -17,7 +17,7 @@ import Testing
         (.zoneOutage, "nodes=6 topology=zones domains=3"),
         (.zoneOutage, "nodes=4 topology=machines domains=3"),
         (.rollingRestart, "nodes=3 topology=flat"),
-        (.fullMemory, "nodes=3 memory=500000"),
+        (.fullMemory, "nodes=3 memory=500000 age=0"),
     ]
 
     @Test(arguments: TestScale.sample(cases, every: 4))
