@@ -19,6 +19,11 @@ import Testing
         #expect(KeyModelRun.verdict(forSeed: 9_320_283) == .passed)
     }
 
+    /// A step is cancelled just before it would pass a task that waits for its dependency.
+    @Test func nextClaimPassesAWaitingTaskAfterACancellation() {
+        #expect(KeyModelRun.verdict(forSeed: 9_411_634) == .passed)
+    }
+
     /// Two homes refuse a node's key reports at different times, because they are still in the previous view.
     @Test func eachRefusedKeyReportIsResentPromptly() {
         #expect(QueueModelRun.verdict(forSeed: 902_045) == .passed)

@@ -120,6 +120,8 @@ extension TaskOwner {
         if status.phase == .withdrawn { handOverMergedRequests(of: record, inLedgerAt: index) }
         appendEvent(.evicted(id), inLedgerAt: index)
         ledgers[index].reservationChecks[id] = nil
+        // If the reservation was about to pass a waiting task, the lane's first record stays, but another one may pass it now.
+        trackLane(of: record, inLedgerAt: index)
         keepCollectedPayloads(of: record, after: status.phase, inLedgerAt: index, timestamp: timestamp)
     }
 
