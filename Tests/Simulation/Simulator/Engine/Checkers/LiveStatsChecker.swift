@@ -84,7 +84,6 @@ struct LiveStatsChecker {
             return "reports second \(later.second) after \(earlier.second)"
         }
         let completed = history.reduce(0) { $0 + UInt64($1.completed) }
-        // A restarted node counts from zero again.
         guard completed > node.completed else { return nil }
         return "reports \(completed) recently completed tasks, but only \(node.completed) in total"
     }

@@ -341,6 +341,7 @@ final class Clients: @unchecked Sendable {
 
     private func requestLiveStats(fromNode node: Int) {
         guard isReachable(node) else { return }
+        let startCounts = world.nodes.map(\.startCount)
         callService("a metrics history request", at: node) {
             await $0.monitoring.recentSamples(lastSeconds: Limits.statsSamples)
         } _: { [self] history in
@@ -349,6 +350,11 @@ final class Clients: @unchecked Sendable {
             callService("a live stats request", at: node) {
                 await $0.monitoring.liveStats()
             } _: { [self] liveStats in
+                var history = history
+                // A node that has restarted between the two requests counts from zero again.
+                for (other, count) in zip(world.nodes, startCounts) where other.startCount != count {
+                    history.nodes[other.name] = nil
+                }
                 if let liveStats { report(.liveStats(liveStats, history: history, requestedAt: requestedAt)) }
                 guard isReachable(node) else { return }
                 callService("an alerts request", at: node) { service in
