@@ -7,9 +7,20 @@ import time
 from benchmarks.support.cluster import Cluster, NodeClient, parse_timestamp
 
 
+def await_ownership(node: NodeClient) -> None:
+    """Waits until node 2 owns what it accepts. After its return, it forwards submissions until it has its ledger back."""
+    deadline = time.monotonic() + 60
+    while node.request("GET", f"/api/tasks/{node.submit(1, 'noop', None)[0]}/events")["events"][0]["node"] != "node-2":
+        if time.monotonic() > deadline:
+            sys.exit("bench: node 2 owns no tasks after 60 s")
+        time.sleep(0.2)
+
+
 def measure_failover(cluster: Cluster, command: str) -> tuple[float, float]:
     """Stops node 2 while it owns 400 tasks. Returns the seconds until they have a new owner, and until the first starts after that."""
-    ids = NodeClient(cluster.ports[1]).submit(400, "sleep", {"milliseconds": 100})
+    owner = NodeClient(cluster.ports[1])
+    await_ownership(owner)
+    ids = owner.submit(400, "sleep", {"milliseconds": 100})
     time.sleep(0.5)
     stopped = time.time()
     cluster.run(command, "2")
