@@ -113,6 +113,9 @@ def test_wait_reasons_match_across_interfaces_and_counts_survive_a_node_failure(
         counts = cluster.request("/api/cluster")["tasks"]
         return counts["is_whole"] and (counts["accepted"], counts["completed"], counts["failed"])
 
+    # The restarted node has a free slot, in which these queues' waiting tasks could complete.
+    for queue in ("free", "limit"):
+        cluster.request(f"/api/queues/{queue}", {"paused": True}, "PATCH")
     cluster.run("kill", "3")
     until(lambda: all(ledger["primary"] != "node-3" for ledger in cluster.request("/api/cluster")["ledgers"]), "node-3 has failed over")
     assert until(totals, "all owners respond") == (32, 20, 1)
