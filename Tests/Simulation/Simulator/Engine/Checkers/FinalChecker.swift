@@ -74,34 +74,39 @@ struct FinalChecker {
         return nil
     }
 
-    /// A description of the first ledger that has unfinished tasks, or nil if all tasks have finished.
+    /// A description of the first few unfinished tasks, or nil if all tasks have finished. One task would not show the
+    /// cause, because it may only wait for another.
     var openTasksDescription: String? {
-        for node in world.nodes {
-            let open =
-                node.inspect { core in
-                    core.servedLedgers.lazy.filter { $0.copy.state.usage.unfinishedCount > 0 }.compactMap { served in
-                        // A workflow only waits for its steps, so a step shows the cause.
-                        served.copy.state.tasks.filter { !$0.status.isFinal }
-                            .min {
-                                ($0.spec.kind == .workflow ? 1 : 0, $0.id) < ($1.spec.kind == .workflow ? 1 : 0, $1.id)
-                            }
-                            .map { (served.copy.id, served.copy.state.usage.unfinishedCount, $0) }
-                    }.first
-                } ?? nil
-            guard let (ledger, count, task) = open else { continue }
-            let cause = node.inspect { $0.waitCause(of: task.id) }.flatMap(\.self)
-            let parents = task.pendingParents.map {
-                "\($0) (\(groundTruth.currentRecord(of: $0)?.status.name ?? "in no ledger"))"
+        let open = world.nodes.flatMap { node in
+            let records = node.inspect { core in
+                core.servedLedgers.filter { $0.copy.state.usage.unfinishedCount > 0 }
+                    .flatMap { $0.copy.state.tasks.filter { !$0.status.isFinal } }
             }
-            return
-                "\(count) tasks of \(ledger) at node \(node.index) are unfinished: \(task.id) (\(task.spec.type)) is "
-                + "\(task.status.name), \(cause.map { "\($0)" } ?? "no wait reason"), waiting for \(parents), "
-                + "in \(String(describing: groundTruth.view?.settings.queueSettings(named: task.spec.queue))), "
-                + "attempt \(task.attempts), \(task.interruptions) interruptions, lease \(task.lease.map { "\($0)" } ?? "none"); "
-                + task.transitions(acceptedBy: nil).map { "\($0.kind) \($0.run)/\($0.attempt ?? 0) \($0.at)" }
-                .joined(separator: ", ")
+            return (records ?? []).map { (node: node, task: $0) }
         }
-        return nil
+        guard !open.isEmpty else { return nil }
+        // A workflow only waits for its steps, so the steps come first.
+        let shown = open.sorted {
+            ($0.task.spec.kind == .workflow ? 1 : 0, $0.task.id) < ($1.task.spec.kind == .workflow ? 1 : 0, $1.task.id)
+        }
+        return "\(open.count) tasks are unfinished:"
+            + shown.prefix(12).map { "\n    " + describe($0.task, at: $0.node) }.joined()
+    }
+
+    private func describe(_ task: TaskRecord, at node: SimulatedNode) -> String {
+        let cause = node.inspect { $0.waitCause(of: task.id) }.flatMap(\.self)
+        let parents = task.pendingParents.map {
+            "\($0) (\(groundTruth.currentRecord(of: $0)?.status.name ?? "in no ledger"))"
+        }
+        let key =
+            task.spec.orderingKey.map { "key \($0) at \(task.ordinal), " }
+            ?? task.spec.keyClaim.map { "claim of \($0.orderingKey) \(task.claimState), " }
+        return "\(task.visibleID) (\(task.spec.kind), \(task.spec.type)) at node \(node.index) is \(task.status.name), "
+            + "\(cause.map { "\($0)" } ?? "no wait reason"), waiting for \(parents), \(key ?? "")"
+            + "in queue \(task.spec.queue), attempt \(task.attempts), \(task.interruptions) interruptions, "
+            + "lease \(task.lease.map { "\($0)" } ?? "none"); "
+            + task.transitions(acceptedBy: nil).map { "\($0.kind) \($0.run)/\($0.attempt ?? 0) \($0.at.milliseconds)" }
+            .joined(separator: ", ")
     }
 
     /// A description of the state that a node still has for keys, although all tasks have finished.
