@@ -12,6 +12,7 @@ extension Limits {
     /// rollback. It allows the following:
     /// - The two key shards of a number may belong to different ledgers (see `KeyShard`).
     /// - Results have a compact format in Redis (`CompactOutcome`), and large ones share files (`ResultFile`).
+    /// - An amendment can move a task, and not only a reservation, to the front of its lane.
     ///
     /// A node that announces this level also knows the filters by key, and all filters and dry runs for dead letters.
     public static let featureLevel: UInt64 = 10

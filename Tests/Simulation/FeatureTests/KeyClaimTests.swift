@@ -94,6 +94,19 @@ import Testing
         #expect(try run(3).last == "3" && cluster.get(last)["status"] == "completed")
     }
 
+    /// The workflow's owner polls the retried task locally from one of the nodes, and remotely from the others.
+    @Test(arguments: 0..<3) func retriedTaskPassesATaskThatWaitsForItThroughAWorkflow(node: Int) throws {
+        let retried = try cluster.submit(#""ordering_key": "k", "payload": 1"#)
+        _ = try cluster.request("DELETE", "/api/tasks/\(retried)")
+        let delayed = #"{"tasks": [{"ref": "a", "task_type": "work", "delay": 30, "payload": 3}]}"#
+        let workflow = try cluster.post("/api/workflows", delayed, at: node)
+        try cluster.submit(#""ordering_key": "k", "payload": 4, "depends_on": ["\#(workflow)"]"#)
+        try cluster.post("/api/tasks/\(retried)/retry")
+        let added = #"{"tasks": [{"ref": "b", "task_type": "work", "payload": 2, "depends_on": ["\#(retried)"]}]}"#
+        try cluster.post("/api/workflows/\(workflow)/tasks", added)
+        #expect(try run(4, within: .seconds(30)) == ["1", "2", "3", "4"])
+    }
+
     @Test func stepsThatArriveLaterCannotTakeTheKeyOfTheirEnclosingTask() throws {
         let steps = #"{"tasks": [{"ref": "a", "task_type": "work"}]}"#
         let outer = try cluster.post(

@@ -5,7 +5,7 @@ public import ApusPrimitives
 struct LedgerShards: Sendable {
     typealias Primary = LedgerPrimary<CommitAction>
 
-    private var role: LedgerRole
+    private(set) var role: LedgerRole
     private let termStart: Instant
     /// The handover of shards to other ledgers, or nil if none is in progress.
     private var handover: ShardHandover?
@@ -108,7 +108,8 @@ struct LedgerShards: Sendable {
     private func unpinned(_ moves: [ShardMove], in primary: borrowing Primary) -> [ShardMove] {
         var unpinned: [ShardMove] = []
         for move in moves where primary.state.hasNoOrderedTasks(in: move.shard) {
-            if !role.movesShardsInPairs || primary.state.hasNoOrderedTasks(in: move.shard.twin) {
+            // Apus 1.4 cannot tell a shard from its twin, so they move only together.
+            if !role.hasBaseFeatureLevel || primary.state.hasNoOrderedTasks(in: move.shard.twin) {
                 unpinned.append(move)
             }
         }

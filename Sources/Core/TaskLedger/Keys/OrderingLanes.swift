@@ -5,7 +5,8 @@ import DequeModule
 ///
 /// Each key has a *lane* of its unfinished tasks, in acceptance order. Only the first task may run; the others are
 /// `blocked`. A task leaves its lane when it finishes in any way, so a dead letter does not block the tasks behind it.
-/// A manually retried task joins at the end. Automatic retries and interruptions keep the task's position.
+/// A manually retried task joins at the end. Automatic retries and interruptions keep the task's position. To avoid a
+/// deadlock, some tasks pass a first task that waits for its dependencies (`TaskOwner.moveAheadOfWaitingTask`).
 ///
 /// The order is that of the ledger's entries, and is stored as an ordinal in each task's record. Ordinals derive from
 /// the entries' sequence numbers. A replica that is still copying the ledger therefore gives new tasks the same

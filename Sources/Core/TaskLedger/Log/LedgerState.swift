@@ -176,8 +176,8 @@ public struct LedgerState: Sendable {
         guard var record = tasks[id], record.status == .blocked, let key = record.spec.orderingKey else { return }
         let overtaken = lanes.firstTask(forOrderingKey: key)
         record.ordinal = ordinal
-        if record.spec.kind == .reservation { record.isBlockedByOrderingKey = false }
         insert(record)
+        repairOrderingKeyBlocking(of: id)
         if let overtaken { repairOrderingKeyBlocking(of: overtaken) }
     }
 

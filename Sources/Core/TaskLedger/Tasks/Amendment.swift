@@ -52,7 +52,7 @@ public struct Amendment: Hashable, Sendable {
     public var mergedRequests: UInt32?
     /// When the task was granted its key, for its history.
     public var grantedAt: Timestamp?
-    /// The position that moves a reservation to the front of its lane, or a blocked task further ahead.
+    /// The position that moves a reservation or a blocked task ahead in its lane.
     public var ordinal: UInt64?
 
     public init(

@@ -163,7 +163,7 @@ actor OwnedQueue: NodeActor {
                     // A ledger that is about to be a home again keeps its shards.
                     moves: placement.successors[ledger.id] == nil ? view.shardMoves(from: ledger.id) : [],
                     shardMoveDelay: view.awaitsFounder(of: ledger) ? node.configuration.shardMoveDelay : .zero,
-                    movesShardsInPairs: view.settings.featureLevel < Limits.featureLevel,
+                    hasBaseFeatureLevel: view.settings.featureLevel < Limits.featureLevel,
                     incomingShards: view.shards(movingTo: ledger.id),
                     // Other nodes keep unlisted replicas only while a ledger has too few. A cluster that has only ever
                     // had one ledger has only ever had one node.

@@ -108,6 +108,7 @@ final class ParentPoller {
             guard let record = queue.owner.clientTask(id) else { return .unknown }
             guard queue.isAuthoritative, queue.owner.isVisible(record), var outcome = record.outcome else {
                 queue.owner.markSignalAwaited(id)
+                if queue.owner.moveAheadOfWaitingTask(parent: record) { queue.scheduleTurn() }
                 if caller != node.name, let ledger = queue.owner.ledger(containing: id) {
                     watchers.add(caller, of: id, in: ledger)
                 }

@@ -128,7 +128,7 @@ import Testing
         let shard = KeyShard(of: "o", in: .ordering)
         harness.install(
             view: 3, shards: KeyedSubmissionTests.allShards,
-            moves: [shard.twin, shard].map { ShardMove(shard: $0, to: LedgerID(2)) }, movesShardsInPairs: inPairs)
+            moves: [shard.twin, shard].map { ShardMove(shard: $0, to: LedgerID(2)) }, hasBaseFeatureLevel: inPairs)
         let shards = harness.owner.ledgers[0].shards
         #expect(!shards.isFrozen(shard) && shards.isFrozen(shard.twin) != inPairs && shards.isPinnedByTwins == inPairs)
     }

@@ -33,7 +33,7 @@ final class OwnerHarness {
         leasesFencedUntil: Instant? = nil,
         formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant? = { _ in nil }, copy: LedgerCopy? = nil,
         shards: Set<KeyShard> = [], moves: [ShardMove] = [], incomingShards: Set<KeyShard> = [],
-        shardMoveDelay: Duration = .zero, movesShardsInPairs: Bool = false, runsFirstScanSlice: Bool = true
+        shardMoveDelay: Duration = .zero, hasBaseFeatureLevel: Bool = false, runsFirstScanSlice: Bool = true
     ) {
         _ = owner.install(
             viewNumber: view,
@@ -41,7 +41,7 @@ final class OwnerHarness {
                 LedgerRole(
                     ledger: Sample.ledger, term: Term(term), secondaries: secondaries, isHome: isHome,
                     fencedUntil: fencedUntil, shards: shards, moves: moves, shardMoveDelay: shardMoveDelay,
-                    movesShardsInPairs: movesShardsInPairs, incomingShards: incomingShards)
+                    hasBaseFeatureLevel: hasBaseFeatureLevel, incomingShards: incomingShards)
             ],
             members: Set(members), removedHolderDeadline: { _ in leasesFencedUntil },
             formerHolderDeadline: formerHolderDeadline, at: now,

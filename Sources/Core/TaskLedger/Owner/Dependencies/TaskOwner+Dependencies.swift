@@ -58,6 +58,7 @@ extension TaskOwner {
                     else { break }
                     continue
                 }
+                moveAheadOfWaitingTask(parent: record)
             } else {
                 remoteParents.append(parent)
             }
@@ -65,6 +66,27 @@ extension TaskOwner {
             parents.scheduleNextPoll(of: parent, at: now)
         }
         return remoteParents
+    }
+
+    /// Moves a polled parent to the front of its lane if the first task there may be waiting for it, which would be a
+    /// deadlock. Returns whether the parent has moved.
+    ///
+    /// A parent is normally ahead of its descendants. A manual retry puts it behind those that have not learned of its
+    /// failure, or were retried first. The first task may depend on it through tasks of other nodes, so every retried
+    /// parent moves. A restore or a recovery orders tasks by their IDs, which clock skew can put behind a child.
+    @discardableResult
+    public mutating func moveAheadOfWaitingTask(parent: TaskRecord) -> Bool {
+        guard parent.status == .blocked, parent.isBlockedByOrderingKey, parent.dependencyState == .satisfied,
+            let key = parent.spec.orderingKey, let index = ledgerIndex(of: parent.id),
+            !ledgers[index].shards.role.hasBaseFeatureLevel,
+            let first = ledgers[index].primary.state.firstTask(withOrderingKey: key).flatMap({ task($0) }),
+            first.dependencyState == .waiting, first.ordinal > 1,
+            parent.run > 1 || first.pendingParents.contains(parent.id)
+        else { return false }
+        var change = Amendment()
+        change.ordinal = first.ordinal - 1
+        amendTask(parent.id, change, inLedgerAt: index)
+        return true
     }
 
     private func isWaiting(_ child: TaskID, for parent: TaskID) -> Bool {

@@ -15,8 +15,8 @@ public struct LedgerRole: Hashable, Sendable {
     public var moves: [ShardMove]
     /// How long after the start of the term `moves` may begin.
     public var shardMoveDelay: Duration
-    /// Whether a shard may move only together with its `twin`, because members of Apus 1.4 cannot tell the two apart.
-    public var movesShardsInPairs: Bool
+    /// Whether the cluster is at `Limits.baseFeatureLevel`, so that Apus 1.4 must be able to read the ledger.
+    public var hasBaseFeatureLevel: Bool
     /// The shards that will move to this ledger.
     public var incomingShards: Set<KeyShard>  // Bound: one entry per key shard.
     /// Whether this node's replica may have lost committed entries that an unlisted replica still has (`LedgerGap`).
@@ -25,7 +25,7 @@ public struct LedgerRole: Hashable, Sendable {
     public init(
         ledger: LedgerID, term: Term, secondaries: [StoreHolder], isHome: Bool, fencedUntil: Instant? = nil,
         shards: Set<KeyShard> = [], moves: [ShardMove] = [], shardMoveDelay: Duration = .zero,
-        movesShardsInPairs: Bool = false, incomingShards: Set<KeyShard> = [],
+        hasBaseFeatureLevel: Bool = false, incomingShards: Set<KeyShard> = [],
         mayLackEntries: Bool = false
     ) {
         self.mayLackEntries = mayLackEntries
@@ -34,7 +34,7 @@ public struct LedgerRole: Hashable, Sendable {
         self.secondaries = secondaries
         self.isHome = isHome
         self.shardMoveDelay = shardMoveDelay
-        self.movesShardsInPairs = movesShardsInPairs
+        self.hasBaseFeatureLevel = hasBaseFeatureLevel
         self.fencedUntil = fencedUntil
         self.shards = shards
         self.moves = moves

@@ -178,6 +178,20 @@ struct KeyModel: Hashable {
         tasks[index].keyState = .granted
     }
 
+    /// The states in which a manually retried parent has passed a task that waits for its dependencies. That happens at
+    /// the parent's next poll, so the model need not reach them.
+    private var statesAfterPassing: [KeyModel] {
+        Set(tasks.filter(\.awaitsParent).compactMap(\.parent)).sorted().compactMap { index in
+            let task = tasks[index]
+            guard task.isManualRetry, task.isWaiting, !task.claimsKey, !task.awaitsParent, let key = task.key,
+                let queue = queues[key], tasks[queue[0]].awaitsParent
+            else { return nil }
+            var next = self
+            next.queues[key] = [index] + queue.filter { $0 != index }
+            return next
+        }
+    }
+
     // MARK: Consequences
 
     /// Tasks that claim one key at the same moment can take their places in any order, so the states grow factorially.
@@ -191,6 +205,7 @@ struct KeyModel: Hashable {
         while let state = unvisited.popLast() {
             guard seen.insert(state).inserted else { continue }
             guard seen.count <= maxStates else { throw TooManyStates() }
+            unvisited += state.statesAfterPassing
             // Partial order reduction: the groups cannot affect each other, so they settle one after the other.
             let successors = state.independentGroups.lazy.map { state.successors(in: $0, firingTimers: firingTimers) }
             if let next = successors.first(where: { !$0.isEmpty }) { unvisited += next } else { settled.append(state) }
