@@ -10,8 +10,9 @@ import Testing
 @Suite(.secondTier) struct ResultPlacementTests {
     private let result = String(repeating: "7", count: 200)
 
-    private func makeCluster(zones: [Int]) throws -> APICluster {
+    private func makeCluster(zones: [Int], copies: UInt8 = 2) throws -> APICluster {
         let cluster = try APICluster(nodes: zones.count) {
+            ($0.copies, $0.scrubInterval) = (copies, .seconds(86_400))
             ($0.inlineResultBytes, $0.hasRedis, $0.network.topology) = (100, false, Topology(.zones, domains: zones))
         }
         cluster.world.run(for: .seconds(8))
@@ -33,6 +34,11 @@ import Testing
         return id
     }
 
+    private func refuseResults(on node: SimulatedNode) {
+        node.disk.settings.filesThatDoNotFit = Set((1...50).map { "result-\($0).part" })
+    }
+
+    /// Returns the running nodes that the task lists as holders of its result.
     private func holders(of id: String, in cluster: APICluster) throws -> [SimulatedNode] {
         let names = try cluster.request("GET", "/api/tasks/\(id)", at: 0)["result_holders"] ?? ""
         return cluster.world.runningNodes.filter { names.contains("\"\($0.name)\"") }
@@ -57,6 +63,35 @@ import Testing
         #expect(try zoneCount(of: id, in: cluster) == 2)
     }
 
+    @Test func absentHoldersStayListedUntilAllAreReplaced() throws {
+        let cluster = try makeCluster(zones: [0, 1, 2, 3, 4], copies: 3)
+        let id = try completeTask(ownedBy: 0, reportingTo: 0, in: cluster)
+        let absent = try holders(of: id, in: cluster).filter { $0.index != 0 }
+        let full = try #require(cluster.world.nodes.first { $0.resultFiles.isEmpty })
+        func listedCount() throws -> Int? { try cluster.get(id)["result_holders"]?.split(separator: ",").count }
+        refuseResults(on: full)
+        for node in absent { node.crash(.kill) }
+        try cluster.wait(for: "one new replica") { try holders(of: id, in: cluster).count == 2 }
+        #expect(try listedCount() == 4)
+        full.disk.settings.filesThatDoNotFit = []
+        try cluster.wait(for: "another new replica") { try holders(of: id, in: cluster).count == 3 }
+        #expect(try listedCount() == 3)
+    }
+
+    /// The node gets a new store ID, and the repair then finds its old file in place.
+    @Test func aReplicaThatIsDamagedTogetherWithTheJournalIsReplaced() throws {
+        let cluster = try makeCluster(zones: [0, 1, 2], copies: 3)
+        // The first node takes over the damaged node's ledger, and would verify all its results for that reason.
+        _ = try completeTask(ownedBy: 1, reportingTo: 1, in: cluster)
+        let node = cluster.world.nodes[2]
+        let (file, journal) = (try #require(node.resultFiles.first), node.disk.files.map(\.name))
+        node.crash(.kill)
+        try #require(node.disk.flipBit(in: .durable, ofFileNamed: file.name, within: 0..<file.byteCount) != nil)
+        for name in journal where name.hasPrefix("journal-") { node.disk.damageFile(named: name, with: .removal) }
+        node.start()
+        try cluster.wait(for: "the repair") { node.resultFiles.first.flatMap(node.contents) == Array(result.utf8) }
+    }
+
     /// The owner does not count its own replica during the stall, and afterwards finds the same members as before.
     @Test func theRepairWarningEndsWhenAReplicaIsUsableAgain() throws {
         let cluster = try makeCluster(zones: [0, 1, 2])
@@ -72,7 +107,8 @@ import Testing
         }
     }
 
-    /// The new owner must both copy and verify every result, and each of those takes a round trip.
+    /// The new owner must both copy and verify every result, and each of those takes a round trip. Copying
+    /// comes first.
     @Test func aFailoverOnASlowNetworkRestoresReplicasPromptly() throws {
         let cluster = try APICluster(nodes: 3) {
             ($0.inlineResultBytes, $0.hasRedis, $0.network.path.latency) = (100, false, .milliseconds(150))
@@ -85,14 +121,13 @@ import Testing
         for _ in 0..<count { _ = try completeTask(ownedBy: 0, reportingTo: bystander.index, in: cluster) }
         try #require(copiedCount() == 0)
         nodes[0].crash(.kill)
-        cluster.world.run(for: .seconds(45))
-        #expect(copiedCount() == count)
+        try cluster.wait(for: "the repair", upTo: .seconds(18)) { copiedCount() == count }
     }
 
     @Test func aResultInOneZoneIsReportedUntilItHasMoved() throws {
         let cluster = try makeCluster(zones: [0, 0, 1, 2])
         let others = cluster.world.nodes.suffix(2)
-        for node in others { node.disk.settings.filesThatDoNotFit = Set((1...20).map { "result-\($0).part" }) }
+        for node in others { refuseResults(on: node) }
         let id = try completeTask(ownedBy: 0, reportingTo: 1, in: cluster)
         cluster.world.run(for: .seconds(3))
         #expect(try cluster.report(at: 2)["zones.survives_zone_loss"] == "false")

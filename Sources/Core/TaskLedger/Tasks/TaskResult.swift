@@ -102,7 +102,8 @@ extension TaskRecord {
         forAttempt token: FencingToken, storedBy holder: StoreHolder, isOutcomeCommitted: Bool
     ) -> ResultNeed {
         if let (id, detached) = detachedResult, id.token == token {
-            return detached.holders.contains(holder) || !isOutcomeCommitted ? .needed : .obsolete
+            // Only the name counts, because a node that has lost its journal has a new store ID but still has the file.
+            return detached.holders.contains { $0.name == holder.name } || !isOutcomeCommitted ? .needed : .obsolete
         }
         // A result is obsolete if it belongs to an earlier run, or if another attempt of the current run already has a
         // committed outcome.

@@ -167,7 +167,14 @@ struct LargeResultClient: Sendable {
         let holders = await addReplicas(
             of: bytes, id: id, to: kept, from: candidates.filter { badReplicas[$0] != .unreadable }, among: members,
             upTo: max(replicaCount, kept.count + 1))
-        return holders.count > kept.count ? holders.indexSorted() : nil
+        guard holders.count > kept.count else { return nil }
+        guard holders.count < replicaCount else { return holders.indexSorted() }
+        // Absent nodes stay listed until the result has all its replicas. They may return, and would delete an unlisted
+        // replica.
+        let absent = result.holders.filter { old in
+            badReplicas[old] == nil && !holders.contains { $0.name == old.name }
+        }
+        return (holders + absent).prefix(Limits.copies).indexSorted()
     }
 
     /// Makes each live node that stores the result read and verify its replica.

@@ -36,13 +36,15 @@ extension ResultRepairer {
     /// Verifies the results on nodes that have restarted, because a disk may lose files while its node is down. After a
     /// failover, verifies all results, because the previous primary may not have finished.
     private func verifyResultsOfRestartedNodes(in view: View, after previousView: View?) {
-        let restarted = view.members.filter { previousView?.member($0.id) == nil }.map(\.replica)
+        // Compared by name, because a node with a new store ID may still have a file that the repair lists again.
+        let restarted = view.members.filter { previousView?.member($0.id) == nil }.map(\.id.name)
         let hasFailedOver = view.ledgers.contains {
             $0.primary.name == node.name && previousView?.ledger($0.id)?.term != $0.term
         }
         guard hasFailedOver || !restarted.isEmpty else { return }
         let results = node.queue.onLoop { $0.owner.inspector.detachedResults }
-        verifySoon(results.filter { hasFailedOver || $0.result.holders.contains(where: restarted.contains) }.map(\.id))
+        func hasRestarted(_ holder: StoreHolder) -> Bool { restarted.contains(holder.name) }
+        verifySoon(results.filter { hasFailedOver || $0.result.holders.contains(where: hasRestarted) }.map(\.id))
     }
 
     /// Returns whether an unresponsive node that stores results counts as permanently lost, because its store has been

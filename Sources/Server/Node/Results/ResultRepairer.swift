@@ -41,7 +41,8 @@ actor ResultRepairer: NodeActor {
     /// result, so that unrepairable results do not starve the others.
     private var lastRepaired: ResultID?
     private var plan: ScrubPlan
-    private var wasLastBatchARepair = false
+    /// Whether the last batch was a repair that has not added any replica.
+    private var isRepairStalled = false
     /// The timer for the next batch of results that cannot wait for the regular maintenance.
     private var verificationTimer: (any ScheduledAction)?
 
@@ -57,9 +58,9 @@ actor ResultRepairer: NodeActor {
 
     /// Called by the periodic maintenance of `ResultStore`.
     func repairOrVerifyNextBatch() {
-        // Checksum verification (scrubbing) and repair cannot run at the same time. Their batches alternate, so that
-        // neither starves the other.
-        if wasLastBatchARepair { verifyNextResultBatch() }
+        // Checksum verification (scrubbing) and repair cannot run at the same time. Repair comes first, because its
+        // results are known to lack a replica. Results that cannot be repaired must not starve the verification.
+        if isRepairStalled { verifyNextResultBatch() }
         repairResults()
         verifyNextResultBatch()
     }
@@ -115,7 +116,7 @@ actor ResultRepairer: NodeActor {
         let first = underReplicated.firstIndex { item in lastRepaired.map { $0 < item.id } ?? true } ?? 0
         let batch = Array((underReplicated[first...] + underReplicated[..<first]).prefix(Limits.repairedResults))
         lastRepaired = batch.last?.id
-        wasLastBatchARepair = true
+        isRepairStalled = true
         let client = node.largeResults
         repairBatch(batch) { id, result in
             await client.repairResult(id, location: result, among: members, replicaCount: copies)
@@ -155,6 +156,7 @@ actor ResultRepairer: NodeActor {
     }
 
     private func setHolders(ofResult id: ResultID, to holders: [StoreHolder]) {
+        isRepairStalled = false
         node.logger.debug("a result moved to other nodes", metadata: ["task": "\(id.task)", "holders": "\(holders)"])
         node.queue.onLoop { queue in
             queue.owner.updateResultHolders(id, to: holders)
@@ -198,7 +200,7 @@ actor ResultRepairer: NodeActor {
             bytes += Int(known.result.byteCount)
         }
         guard !batch.isEmpty else { return }
-        wasLastBatchARepair = false
+        isRepairStalled = false
         let client = node.largeResults
         repairBatch(batch) { [self, node] id, result in
             let (without, haveAllResponded) = await client.findBadReplicas(of: id, location: result, among: members)

@@ -147,6 +147,8 @@ struct DetachedResultTests {
         let rows: [(TaskRecord, FencingToken, StoreHolder, isSettled: Bool, ResultNeed)] = [
             (done, id.token, Self.firstHolder, true, .needed),
             (done, id.token, Self.thirdHolder, true, .obsolete),
+            // A holder that has lost its journal keeps the file until the result has been copied.
+            (done, id.token, StoreHolder(name: Self.firstHolder.name, store: StoreID(9)), true, .needed),
             // The uncommitted change may still be rolled back.
             (done, id.token, Self.thirdHolder, false, .needed),
             (done, Sample.token(8), Self.firstHolder, true, .obsolete),
