@@ -107,9 +107,10 @@ struct ImpairmentDrills {
             network.setDropsLargePackets(outbound, from: victim.index, to: other.index)
             network.setDropsLargePackets(inbound, from: other.index, to: victim.index)
         }
-        // Each probe of a link waits for eight round trips, and the link counts as faulty after several of them.
+        // Each end of a link probes it twice, and each probe waits for eight round trips. `RoundTripTimes` follows the
+        // slowest round trips, and one message in twenty is delayed by three times the mean jitter.
         let path = cluster.world.settings.network.path
-        let deadline = now + Self.reactionLimit + (path.latency + path.jitter) * 64
+        let deadline = now + Self.reactionLimit + (path.latency + path.jitter * 3) * 64
         try cluster.expect(.notRoutedAround, by: deadline) { () throws(Violation) in
             let outcomes = try cluster.submit(1, to: victim, paddingBytes: bytes, within: .seconds(1))
             let problem = try cluster.serviceProblem(
