@@ -15,7 +15,8 @@ import Testing
         return dates
     }
 
-    @Test(arguments: [day, -day]) func wallClockChangeDoesNotChangeRecordAges(_ shift: Int64) throws {
+    /// The smallest shift is that of a leap second.
+    @Test(arguments: [day, -day, -1_000_000]) func wallClockChangeDoesNotChangeRecordAges(_ shift: Int64) throws {
         let first = try JournalFixture()
         let start = first.scheduler.microsecondsSince1970
         #expect(first.append())

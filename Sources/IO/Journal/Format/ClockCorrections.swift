@@ -13,8 +13,8 @@ import ApusPrimitives
 struct ClockCorrections: Hashable, Sendable {
     static let file = "clock"
     /// The largest difference between the journal's clock and the wall clock that counts as normal drift and needs no
-    /// correction.
-    static let tolerance = Duration.seconds(1)
+    /// correction. It is less than the step of a leap second.
+    static let tolerance = Duration.milliseconds(500)
 
     private struct Correction: Hashable, Sendable {
         var from: JournalPosition
