@@ -56,6 +56,11 @@ struct AgingDrills {
         }
     }
 
+    /// Without Redis, a node with an empty disk knows only its seeds, which may all have left the cluster.
+    private func canFindClusterWithEmptyDisk(_ node: SimulatedNode) -> Bool {
+        cluster.world.settings.hasRedis || cluster.nodes.contains { $0 !== node && node.seeds.contains($0.gossip) }
+    }
+
     /// Stops a node gracefully, and returns once it has rejoined and votes as before.
     private func stopAndStart(_ node: SimulatedNode, replacesDisk: Bool, timeout: Duration) throws(Violation) {
         let groundTruth = cluster.groundTruth
@@ -73,7 +78,7 @@ struct AgingDrills {
                     "node \(node.index) exited with the last replica of \($0)"
                 }
         }
-        if replacesDisk, groundTruth.hasQuorum(withoutNode: node.index),
+        if replacesDisk, groundTruth.hasQuorum(withoutNode: node.index), canFindClusterWithEmptyDisk(node),
             groundTruth.doesSeedMajorityKnowCluster(withoutNode: node.index)
         {
             node.loseDisk()

@@ -119,9 +119,9 @@ final class GroundTruth: @unchecked Sendable {
     /// Records that another machine takes over this node's name.
     func recordReplacement(ofNode node: Int) {
         // The replaced machine keeps its disk, and with it any damage.
-        let damagedLedgers = machines[node].damagedLedgers
+        let damage = (machines[node].damagedLedgers, machines[node].decayedSegments)
         recordStoreLoss(onNode: node, includingVoterState: true)
-        machines[node].damagedLedgers = damagedLedgers
+        (machines[node].damagedLedgers, machines[node].decayedSegments) = damage
         machines[node].isOutOfService = true
         machines[node].replacedAt = world.now
     }
@@ -343,6 +343,8 @@ final class GroundTruth: @unchecked Sendable {
         machines[node].profile?.store = StoreID(0)
         if includingVoterState { recordPossibleVoteLoss(onNode: node) }
         machines[node].damagedLedgers = [:]
+        // The new journal reuses the names of the old segments.
+        machines[node].decayedSegments = []
         machines[node].lastLoss = world.now
         exemptLedgersWithoutIntactReplica(listing: node)
     }

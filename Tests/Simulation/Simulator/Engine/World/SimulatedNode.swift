@@ -111,7 +111,7 @@ package final class SimulatedNode: @unchecked Sendable {
     private var pendingCalls = PendingCalls()
     private var random: SeededGenerator
     unowned let world: World
-    private let seeds: [Address]
+    let seeds: [Address]
     /// The contents of the node's key file. Nil if the node has no cluster key.
     private var keys: KeyRing?
     private var isPowered = true
