@@ -85,6 +85,27 @@ import Testing
         #expect(try statuses(of: ids, at: bystander.index) == ["pending"])
     }
 
+    /// The clock cannot tell the two starts apart, and both read the same stored generation.
+    @Test func oldCopyWithAClockThatIsBehindWaitsForTheIntactReplica() throws {
+        nodes[0].crash(.kill)
+        let copy = nodes[0].disk.snapshot()
+        nodes[0].clock.jumpWallClock(by: .seconds(-3600))
+        nodes[0].start()
+        try cluster.waitUntilReplicated()
+        cluster.world.run(for: .seconds(10))
+        let (secondary, bystander) = try secondaryAndBystander()
+        let ids = try submit(3)
+        for node in nodes { node.crash(.kill) }
+        nodes[0].disk.restore(copy)
+        nodes[0].start()
+        bystander.start()
+        cluster.world.run(for: .seconds(40))
+        #expect(try statuses(of: ids, at: bystander.index) == ["503"])
+        // A node that finds its directory outdated exits, and repairs it at the next start.
+        for node in [nodes[0], secondary] where !node.isUp { node.start() }
+        try cluster.wait(for: "the tasks") { try statuses(of: ids, at: bystander.index) == ["pending"] }
+    }
+
     @Test func changesThatAnOperatorGaveUpReturnWithTheirReplica() throws {
         let (secondary, bystander) = try secondaryAndBystander()
         let cancelled = try submit(5)

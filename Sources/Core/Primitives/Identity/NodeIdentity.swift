@@ -22,8 +22,8 @@ public struct NodeName: Hashable, Comparable, Sendable, CustomStringConvertible 
     public var description: String { rawValue }
 }
 
-/// A number that identifies one start of a node's process. At startup, the node uses its last persisted generation plus
-/// 1, or the current time in milliseconds since 1970 if that is greater.
+/// A number that identifies one start of a node's process. At startup, the node uses the current time in milliseconds
+/// since 1970, or a number just above its last persisted generation if the clock is behind that.
 public struct Generation: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let rawValue: UInt64
 

@@ -20,10 +20,19 @@ public struct VoterRecord: Hashable, Sendable {
         self.accepted = accepted
     }
 
-    /// Returns the generation for a starting process, which exceeds all earlier generations even if the wall clock was
-    /// set back. The process must write and sync the generation before it sends any message.
-    public func nextGeneration(millisecondsSince1970: UInt64) -> Generation {
-        Generation(max(generation.rawValue &+ 1, millisecondsSince1970))
+    /// The generation with which a running process rejoins. It must be synced before the process sends any message.
+    public var nextGeneration: Generation { Generation(generation.rawValue &+ 1) }
+
+    /// Returns the generation for a starting process, which exceeds the stored one even if the wall clock was set back.
+    /// The process must write and sync the generation before it sends any message.
+    public func startGeneration(at millisecondsSince1970: UInt64, using random: inout some RandomNumberGenerator)
+        -> Generation
+    {
+        guard millisecondsSince1970 <= generation.rawValue else { return Generation(millisecondsSince1970) }
+        // This record may be an old copy from which another process has started. With that process's generation, this
+        // one would continue as primary without its entries. The step is at most a second, so that the clock catches up
+        // with a node that keeps restarting.
+        return Generation(generation.rawValue &+ .random(in: 1...1000, using: &random))
     }
 }
 

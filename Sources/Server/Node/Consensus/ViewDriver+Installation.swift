@@ -109,7 +109,7 @@ extension ViewDriver {
         // may have started under this node's name in the meantime. That process must keep the name, and the name goes
         // to the higher generation.
         record.generation = max(record.generation, previousGeneration)
-        record.generation = record.nextGeneration(millisecondsSince1970: 0)
+        record.generation = record.nextGeneration
         recordWriter.replaceFile(with: record) { [self, generation = record.generation] result in
             finishRejoin(as: generation, writeResult: result)
         }

@@ -65,7 +65,7 @@ package struct StoredNode: Sendable {
         var (identity, record) = try Self.identityAndRecord(in: files, for: configuration, using: &random)
         var repairs = files.damage.map { DataRepair(damage: $0, remedy: "restored it from its second copy") }
         previousGeneration = files.isNew || identity.isOutdated ? nil : record.generation
-        record.generation = record.nextGeneration(millisecondsSince1970: scheduler.microsecondsSince1970 / 1000)
+        record.generation = record.startGeneration(at: scheduler.microsecondsSince1970 / 1000, using: &random)
 
         var stored = try StoredJournal(
             volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970,

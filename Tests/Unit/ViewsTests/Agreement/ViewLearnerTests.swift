@@ -174,7 +174,9 @@ import Testing
 
     @Test func generationRisesEvenIfTheClockWasSetBack() {
         let record = VoterRecord(generation: Generation(500))
-        #expect(record.nextGeneration(millisecondsSince1970: 400) == Generation(501))
-        #expect(record.nextGeneration(millisecondsSince1970: 600) == Generation(600))
+        var random = SeededGenerator(seed: 1)
+        let behind = Set((0..<20).map { _ in record.startGeneration(at: 500, using: &random).rawValue })
+        #expect(behind.count > 15 && behind.allSatisfy { $0 > 500 && $0 <= 1500 })
+        #expect(record.startGeneration(at: 501, using: &random) == Generation(501))
     }
 }

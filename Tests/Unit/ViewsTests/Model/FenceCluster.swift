@@ -386,7 +386,7 @@ struct FenceCluster {
     private mutating func rejoinAsNewGeneration(_ index: Int) {
         guard let machine = nodes[index].machine, !nodes[index].isDraining else { return }
         var record = machine.record
-        record.generation = record.nextGeneration(millisecondsSince1970: UInt64(now.nanoseconds / 1_000_000))
+        record.generation = record.nextGeneration
         nodes[index].durable.generation = record.generation
         nodes[index].process += 1
         nodes[index].writes = []
@@ -400,8 +400,7 @@ struct FenceCluster {
 
     mutating func startNode(_ index: Int) {
         var node = nodes[index]
-        node.durable.generation = node.durable.nextGeneration(
-            millisecondsSince1970: UInt64(now.nanoseconds / 1_000_000))
+        node.durable.generation = node.durable.startGeneration(at: UInt64(now.nanoseconds / 1_000_000), using: &random)
         node.process += 1
         node.writes = []
         node.backlog = []

@@ -388,7 +388,7 @@ struct SimulatedCluster {
     mutating func startNode(_ index: Int) throws(Violation) {
         var node = nodes[index]
         let wall = UInt64(now.nanoseconds / 1_000_000)
-        node.durable.generation = node.durable.nextGeneration(millisecondsSince1970: wall)
+        node.durable.generation = node.durable.startGeneration(at: wall, using: &random)
         node.process += 1
         node.writes = []
         node.isWriting = false
