@@ -89,10 +89,10 @@ package final class SimulationRun: @unchecked Sendable {
         runFaultPhase()
         runHealedPhase()
         checkScenarios()
-        if violation == nil, let tenantClients {
-            recordViolation(checkers.tenants.finalViolation(for: tenantClients.requests))
+        if violation == nil, !finalChecker.isClusterDestroyed {
+            recordViolation(tenantClients.flatMap { checkers.tenants.finalViolation(for: $0.requests) })
+            recordViolation(checkers.messages.finalViolation())
         }
-        recordViolation(checkers.messages.finalViolation())
         checkTaskArchive()
         runDrill()
         recordViolation(checkers.payloads.finalViolation())
