@@ -78,6 +78,22 @@ import Testing
         #expect(try listedCount() == 3)
     }
 
+    @Test func aMissingReplicaIsReportedUntilItIsReplaced() throws {
+        let cluster = try makeCluster(zones: [0, 1, 2], copies: 3)
+        let id = try completeTask(ownedBy: 0, reportingTo: 0, in: cluster)
+        let node = cluster.world.nodes[2]
+        node.crash(.kill)
+        node.disk.damageFile(named: try #require(node.resultFiles.first).name, with: .removal)
+        refuseResults(on: node)
+        node.start()
+        cluster.world.run(for: .seconds(10))
+        #expect(try holders(of: id, in: cluster).count == 2 && cluster.sumOfMetric("apus_results_short") == 1)
+        node.disk.settings.filesThatDoNotFit = []
+        try cluster.wait(for: "the repair") {
+            try holders(of: id, in: cluster).count == 3 && node.resultFiles.count == 1
+        }
+    }
+
     /// The node gets a new store ID, and the repair then finds its old file in place.
     @Test func aReplicaThatIsDamagedTogetherWithTheJournalIsReplaced() throws {
         let cluster = try makeCluster(zones: [0, 1, 2], copies: 3)

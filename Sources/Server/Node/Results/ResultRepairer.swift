@@ -206,8 +206,10 @@ actor ResultRepairer: NodeActor {
             let (without, haveAllResponded) = await client.findBadReplicas(of: id, location: result, among: members)
             if !haveAllResponded { node.scheduler.execute { self.onLoop { $0.plan.verifyAgainLater(id) } } }
             guard !without.isEmpty else { return nil }
-            return await client.repairResult(
+            let repaired = await client.repairResult(
                 id, location: result, among: members, replicaCount: copies, badReplicas: without)
+            // A lost replica must not count, even if nothing replaces it now. The regular repair then continues.
+            return repaired ?? result.holders.filter { without[$0] != .lost }
         }
     }
 }
