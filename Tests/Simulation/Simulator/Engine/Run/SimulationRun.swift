@@ -92,9 +92,9 @@ package final class SimulationRun: @unchecked Sendable {
         if violation == nil, !finalChecker.isClusterDestroyed {
             recordViolation(tenantClients.flatMap { checkers.tenants.finalViolation(for: $0.requests) })
             recordViolation(checkers.messages.finalViolation())
+            checkTaskArchive()
+            runDrill()
         }
-        checkTaskArchive()
-        runDrill()
         recordViolation(checkers.payloads.finalViolation())
         var report = makeReport()
         world.shutDown()
