@@ -28,7 +28,8 @@ struct ImpairmentDrills {
             return try cluster.isReady(victim)
                 ? "node \(victim.index) is ready" : cluster.unfinishedProblem(among: tasks)
         }
-        try cluster.expect(.notRoutedAround, by: deadline) { () throws(Violation) in
+        // An idle ledger drops a stalled secondary only when a write times out, and the nodes get their tasks in turn.
+        try cluster.expect(.notRoutedAround, by: deadline + .seconds(2) * others.count) { () throws(Violation) in
             try cluster.serviceProblem(at: others, replicas: min(cluster.copies, others.count))
         }
         try cluster.run(for: cluster.drawDuration(milliseconds: 0...10_000))
