@@ -254,6 +254,24 @@ import Testing
         #expect(try statuses(of: ids, at: 0) == ["pending"])
     }
 
+    /// Some file systems cannot reserve space. A running node rewrites the damaged file, and so does a starting one.
+    @Test(arguments: [false, true])
+    func failedRewriteOnAFullDiskKeepsTheOnlyIntactCopy(isRunning: Bool) throws {
+        let disk = nodes[0].disk
+        if !isRunning { nodes[0].crash(.kill) }
+        disk.settings.filesThatDoNotFit = ["view.new", "view.copy.new"]
+        disk.damageFile(named: "view", with: .bitFlip)
+        if !isRunning { nodes[0].start() }
+        try cluster.wait(for: "both writes to fail", upTo: .seconds(60)) { disk.counters.diskFullErrors >= 2 }
+        cluster.world.run(for: .seconds(1))
+        if isRunning { nodes[0].crash(.kill) }
+
+        disk.settings.filesThatDoNotFit = []
+        nodes[0].start()
+        try #require(nodes[0].isUp, "\(nodes[0].state)")
+        try waitUntilHealthy()
+    }
+
     @Test(arguments: [("node", 5), ("view", 8)])
     func damagedFormatNumberIsNotTakenForALaterRelease(name: String, offset: Int) throws {
         nodes[0].crash(.kill)
