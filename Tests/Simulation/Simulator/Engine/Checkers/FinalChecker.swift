@@ -127,13 +127,7 @@ struct FinalChecker {
             && (world.nodes.allSatisfy { $0.inspect { $0.view } ?? nil == nil } || groundTruth.hasLostAllMembers)
     }
 
-    /// Checks that the cluster is healthy, and that every acknowledged task has the correct outcome.
-    func firstViolation() -> Violation? {
-        let now = world.now
-        if let call = clients.describeOverdueCall() { return Violation(.noResponse, call, at: now) }
-        if isClusterDestroyed { return nil }
-        if let problem = viewDisagreement { return Violation(.disagreement, problem, at: now) }
-        if let problem = openTasksDescription ?? remainingKeyState { return Violation(.notDrained, problem, at: now) }
+    private var servedRecords: [TaskID: TaskRecord] {
         var records: [TaskID: TaskRecord] = [:]
         for node in world.nodes {
             node.inspect { core in
@@ -142,6 +136,26 @@ struct FinalChecker {
                 }
             }
         }
+        return records
+    }
+
+    private var resultChecker: ResultChecker {
+        ResultChecker(world: world, groundTruth: groundTruth) { [inspector, submissions] id in
+            inspector.isExemptFromChecks(id, sentAt: submissions[id]?.sentAt)
+        }
+    }
+
+    /// The number of large results whose replicas the cluster still has to repair.
+    var unrepairedResultCount: Int { resultChecker.countViolations(in: servedRecords) }
+
+    /// Checks that the cluster is healthy, and that every acknowledged task has the correct outcome.
+    func firstViolation() -> Violation? {
+        let now = world.now
+        if let call = clients.describeOverdueCall() { return Violation(.noResponse, call, at: now) }
+        if isClusterDestroyed { return nil }
+        if let problem = viewDisagreement { return Violation(.disagreement, problem, at: now) }
+        if let problem = openTasksDescription ?? remainingKeyState { return Violation(.notDrained, problem, at: now) }
+        let records = servedRecords
         let registry = world.redis?.results ?? [:]
         for id in submissions.ids {
             guard let known = submissions[id], !inspector.isExemptFromChecks(id, sentAt: known.sentAt) else { continue }
@@ -160,10 +174,7 @@ struct FinalChecker {
             else { continue }
             return Violation(.keyTwice, "\(known.serial) exists as both \(first) and \(id)", at: now)
         }
-        let results = ResultChecker(world: world, groundTruth: groundTruth) { [inspector, submissions] id in
-            inspector.isExemptFromChecks(id, sentAt: submissions[id]?.sentAt)
-        }
-        if let violation = results.firstViolation(in: records) { return violation }
+        if let violation = resultChecker.firstViolation(in: records) { return violation }
         if let violation = WorkflowChecker(self).firstViolation(in: records) { return violation }
         if let violation = TopicChecker(self).firstViolation(in: records) { return violation }
         if let violation = CallbackChecker(self).firstViolation(in: records) { return violation }

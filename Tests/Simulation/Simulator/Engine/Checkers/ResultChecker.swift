@@ -49,6 +49,11 @@ struct ResultChecker {
         }
         return nil
     }
+
+    /// The number of results that `firstViolation` would report.
+    func countViolations(in records: [TaskID: TaskRecord]) -> Int {
+        records.count { firstViolation(in: [$0.key: $0.value]) != nil }
+    }
 }
 
 extension SimulatedNode {

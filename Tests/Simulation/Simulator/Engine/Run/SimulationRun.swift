@@ -222,9 +222,20 @@ package final class SimulationRun: @unchecked Sendable {
             if checkers.runs.runCount == before { break }
         }
         inspectSettledCluster()
-        // Large results are re-replicated one at a time, and each takes several round trips.
         let recoveryTimeout = Self.recoveryTimeout * (groundTruth.isNetworkReliable ? 1 : 3)
+        var (unrepairedResults, lastRepair): (Int?, Instant?) = (nil, nil)
         while violation == nil, let last = finalChecker.firstViolation() {
+            // Each large result takes several round trips to verify and repair, so keep running while their number falls.
+            if last.invariant == .resultLost {
+                let count = finalChecker.unrepairedResultCount
+                if let unrepairedResults, count < unrepairedResults { lastRepair = world.now }
+                unrepairedResults = min(count, unrepairedResults ?? count)
+                if let lastRepair, world.now - lastRepair < .seconds(30) {
+                    advanceTime(until: { false }, atMost: .seconds(5))
+                    inspectSettledCluster()
+                    continue
+                }
+            }
             // A short run may end before the cluster has had time to recover, so extend the run up to the timeout.
             let isAboutPlacement = last.invariant == .zoneLossFatal || last.invariant == .needlessMove
             var timeout = recoveryTimeout + (isAboutPlacement ? PlacementChecker.longestAvoidance : .zero)
