@@ -5,9 +5,16 @@ import ApusTaskLedger
 /// Checks, long after all faults were healed, that the large results of completed tasks are stored on the nodes that
 /// their ledgers name.
 struct ResultChecker {
-    let world: World
-    let groundTruth: GroundTruth
-    let isExempt: (TaskID) -> Bool
+    private let world: World
+    private let groundTruth: GroundTruth
+    private let isExempt: (TaskID) -> Bool
+    /// Each node's result files, because listing a disk for each result would take quadratic time.
+    private let files: [[ResultID: [ResultFile]]]
+
+    init(world: World, groundTruth: GroundTruth, isExempt: @escaping (TaskID) -> Bool) {
+        (self.world, self.groundTruth, self.isExempt) = (world, groundTruth, isExempt)
+        files = world.nodes.map { Dictionary(grouping: $0.resultFiles, by: \.id) }
+    }
 
     /// Returns a violation for the first result that is missing, or whose copies are too few or share a failure domain.
     /// - Parameter records: The records of all tasks in all ledgers.
@@ -20,7 +27,8 @@ struct ResultChecker {
             for holder in detached.holders {
                 guard let index = groundTruth.nodeIndex(named: holder.name) else { continue }
                 let disk = world.nodes[index].disk
-                if world.nodes[index].hasIntactResult(result, detached) {
+                let stored = files[index][result] ?? []
+                if stored.contains(where: { world.nodes[index].isIntact($0, as: detached) }) {
                     intact.append(holder)
                 } else if disk.counters.wipes + disk.counters.damagedFiles > 0 || world.settings.sync != .always
                     || world.nodes.contains(where: { $0.name == holder.name && $0.index != index })
@@ -59,7 +67,11 @@ struct ResultChecker {
 extension SimulatedNode {
     /// Returns whether the node's disk has the result file with the correct checksum.
     func hasIntactResult(_ id: ResultID, _ result: DetachedResult) -> Bool {
-        resultFiles.contains { $0.id == id && contents(of: $0).map(ResultFile.checksum) == result.checksum }
+        resultFiles.contains { $0.id == id && isIntact($0, as: result) }
+    }
+
+    fileprivate func isIntact(_ file: ResultFile, as result: DetachedResult) -> Bool {
+        contents(of: file).map(ResultFile.checksum) == result.checksum
     }
 
     var resultFiles: [ResultFile] { disk.files.compactMap { ResultFile(name: $0.name) } }
