@@ -97,6 +97,8 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         state = .connecting
         connection += 1
         let connection = connection
+        // Commands keep their order within a connection, but do not wait for those of an abandoned one.
+        (lastArrival, lastResponse) = (.zero, .zero)
         // Connecting and the initial handshake take one round trip each.
         let greeting = redis.drawLatency() * 2
         let responseLatency = redis.drawLatency() * 2
