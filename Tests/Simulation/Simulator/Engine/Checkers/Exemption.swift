@@ -20,6 +20,7 @@ enum Exemption: String, CaseIterable {
     case purged
     case lostResult = "lost-result"
     case diskError = "disk-error"
+    case missingCopy = "missing-copy"
     case criticalMemory = "critical-memory"
     case shortOfRoom = "short-of-room"
     case avoidedNode = "avoided-node"

@@ -117,10 +117,9 @@ struct DataDamage: FaultSource {
         guard let description = node.disk.damageFile(named: name, with: damage) else { return }
         eventLog.record(world.now, "node \(node.index): \(description)")
         groundTruth.machines[node.index].damagedFiles.insert(name)
-        if node.disk.counters.diskFullErrors > 0, node.disk.contents(ofFileNamed: name + ".copy") == nil,
-            Self.duplicatedFiles.contains(where: { $0[0] == name })
-        {
-            // The node has had no space for the second copy.
+        let isOnlyCopy =
+            Self.duplicatedFiles.contains { $0[0] == name } && node.disk.contents(ofFileNamed: name + ".copy") == nil
+        if groundTruth.applies(.missingCopy, if: isOnlyCopy && node.disk.counters.diskFullErrors > 0) {
             groundTruth.machines[node.index].damagedFiles.insert(name + ".copy")
         }
         if Self.isSegment(name) { groundTruth.recordJournalDamage(onNode: node.index) }
