@@ -111,6 +111,8 @@ final class QueueModelRun {
                 "SendMessage", queue,
                 #""MessageBody": "\#(message.body)", "MessageGroupId": "\#(message.group)"\#(deduplication)"#)
             model.send(message, deduplicationID: id)
+            // The model orders these messages by age, which each page of a backup rounds to its own millisecond.
+            if queue == .limited { cluster.world.run(for: .milliseconds(5)) }
         case .receive: try receiveAll(from: queue)
         case .delete, .changeVisibility: try useRandomHandle(toDelete: action == .delete)
         case .advanceTime:
