@@ -26,8 +26,8 @@ def swift_tier(path: pathlib.Path) -> Tier:
     _, target, entry, *_ = path.relative_to(TESTS).parts
     if target == "ProcessTests":
         return Tier.FIRST if entry in ("Harness", "Smoke") else Tier.SECOND
-    # A unit test target keeps the simulations and long randomized tests of its module in `Model`.
-    return Tier.SECOND if target in (*OPTIMIZED_TARGETS, "WhiteBoxTests") or entry == "Model" else Tier.FIRST
+    # A unit test target keeps its simulations and long randomized tests in `Model`, and its slow tests with real I/O in `Integration`.
+    return Tier.SECOND if target in (*OPTIMIZED_TARGETS, "WhiteBoxTests") or entry in ("Model", "Integration") else Tier.FIRST
 
 
 def swift_targets() -> list[str]:

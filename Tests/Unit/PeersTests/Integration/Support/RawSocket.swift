@@ -178,7 +178,3 @@ final class RawSocket: Sendable {
         _ = try await readEnvelope()
     }
 }
-
-extension FrameParser {
-    mutating func append(_ bytes: some Collection<UInt8>) { Array(bytes).withUnsafeBytes { append($0) } }
-}

@@ -81,10 +81,6 @@ func isLinkUp(_ call: DelegateCall, _ peer: NodeID) -> Bool {
     if case .linkUp(peer, _) = call { true } else { false }
 }
 
-func nodeID(_ name: String, _ generation: UInt64 = 1) throws -> NodeID {
-    NodeID(name: try #require(NodeName(name)), generation: Generation(generation))
-}
-
 /// Runs `body` with two nodes, and shuts them down afterwards even if `body` throws.
 func withTwoNodes(
     _ a: TestNode, _ b: TestNode, _ body: (TestNode, TestNode) async throws -> Void
